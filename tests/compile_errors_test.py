@@ -245,6 +245,17 @@ CASES = {
         "not in Accepts or Receives",
         hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account"),
     ),
+    "lookahead_without_key": (
+        "and then the functions that give its keys",
+        """void walk(const Order& m, const Map<std::uint64_t, int>& accounts) {
+             static_cast<void>(prefetched(*m.legs(), accounts«|, &Leg::account»)); }""",
+    ),
+    "lookahead_key_type": (
+        "must return the container's key",
+        """int walk(const Order& m, const Map<std::uint64_t, int>& accounts) {
+             for (auto* leg : prefetched(*m.legs(), accounts, &Leg::«amount|account»)) return accounts.at(leg->account());
+             return 0; }""",
+    ),
     "invoked_query": (
         "invoke.. cannot run a query",
         actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, GetBalance>; void on(const GetBalance&, Query&) const {{}}

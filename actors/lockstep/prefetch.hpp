@@ -10,10 +10,14 @@
 ///
 /// A hint is a declaration and not a function, so it cannot write, send or fail. A wrong or missing hint costs only
 /// time. Hints are not part of the manifest.
+///
+/// A handler that walks a long vector prefetches for itself, with prefetched().
 
 #include <algorithm>
 #include <array>
 #include <cstddef>
+#include <functional>
+#include <iterator>
 #include <string_view>
 #include <tuple>
 #include <type_traits>
@@ -43,6 +47,13 @@ namespace detail {
 
 inline constexpr std::size_t max_hints_per_message = 4;
 inline constexpr std::size_t max_keys_per_hint = 16;
+
+/// Below these limits, prefetched() has too little to overlap, or the container probably stays in the cache.
+inline constexpr std::size_t min_lookahead_elements = 4;
+inline constexpr std::size_t min_lookahead_entries = 1024;
+
+template <class T>
+concept HasProbes = requires { &T::start_probe; };
 
 /// Describes a selector of a Prefetch. This is the case of a field.
 template <class Selector>
@@ -151,9 +162,8 @@ struct Hint<Prefetch<selectors...>> {
   static Probe* start(const auto& actor, const Message& message, Probe* next) {
     const auto& container = container_in(actor);
     using Container = std::remove_cvref_t<decltype(container)>;
-    constexpr bool has_probes = requires { &Container::start_probe; };
-    static_assert(has_probes, "lockstep: the last field of a Prefetch must be a Map, a HashMap or a Table");
-    if constexpr (has_probes) {
+    static_assert(HasProbes<Container>, "lockstep: the last field of a Prefetch must be a Map, a HashMap or a Table");
+    if constexpr (HasProbes<Container>) {
       if (container.empty()) return next;
       using Key = std::remove_cvref_t<typename Container::Key>;
       const auto start_one = [&](const auto& element) {
@@ -188,5 +198,113 @@ Probe* start_probes(Prefetches<Hints...>, const auto& actor, const M& message, P
   return next;
 }
 
+/// The result of prefetched(). `Elements` is a reference unless the vector was a temporary. The probes of a group end
+/// before the loop gets its first element, so the loop may change the containers.
+template <class Elements, class... Arguments>
+class Lookahead {
+  using Index = decltype(std::declval<Elements>().size());
+
+ public:
+  class Iterator {
+   public:
+    using value_type = std::remove_cvref_t<decltype(std::declval<Elements>()[0])>;
+    using difference_type = std::ptrdiff_t;
+
+    explicit Iterator(const Lookahead& range) : range_(&range) {}
+
+    decltype(auto) operator*() const { return range_->element(index_); }
+    Iterator& operator++() {
+      ++index_;
+      if (index_ % probe_group_size == 0) range_->prefetch_group(index_);
+      return *this;
+    }
+    void operator++(int) { ++*this; }
+    bool operator==(std::default_sentinel_t) const { return index_ == range_->size_; }
+
+   private:
+    const Lookahead* range_;
+    std::size_t index_ = 0;
+  };
+
+  explicit Lookahead(Elements&& elements, const Arguments&... arguments)
+      : elements_(std::forward<Elements>(elements)), size_(elements_.size()), arguments_(arguments...) {}
+
+  [[nodiscard]] Iterator begin() const {
+    prefetch_group(0);
+    return Iterator(*this);
+  }
+  [[nodiscard]] std::default_sentinel_t end() const { return {}; }
+
+ private:
+  [[nodiscard]] decltype(auto) element(std::size_t index) const {
+    return std::as_const(elements_)[static_cast<Index>(index)];
+  }
+
+  void prefetch_group(std::size_t first) const {
+    if (size_ - first < min_lookahead_elements) return;
+    std::apply([&](const auto&... arguments) { this->follow(first, arguments...); }, arguments_);
+  }
+  /// Follows the arguments from `next` on. `container` is the latest container before them.
+  template <class Container, class Next, class... Rest>
+  void follow(std::size_t first, const Container& container, const Next& next, const Rest&... rest) const {
+    if constexpr (HasProbes<Next>) {
+      follow(first, next, rest...);
+    } else {
+      if (container.size() >= min_lookahead_entries) prefetch_keys(first, container, next);
+      if constexpr (sizeof...(Rest) != 0) follow(first, container, rest...);
+    }
+  }
+  template <class Container, class KeyOf>
+  void prefetch_keys(std::size_t first, const Container& container, const KeyOf& key_of) const {
+    using Key = std::remove_cvref_t<typename Container::Key>;
+    using Given = decltype(key_part(std::invoke(key_of, element(first))));
+    // Only numbers are converted. A view of a returned string would dangle, and a key with a String would allocate.
+    constexpr bool is_key = std::is_class_v<Key> ? std::is_same_v<Given, Key> : requires(Given given) { Key{given}; };
+    constexpr bool fits = is_key && BytewiseCopyable<Key>;
+    static_assert(fits,
+                  "lockstep: a function of prefetched() must return the container's key, or a std::string_view for a "
+                  "text; a struct that contains a String cannot be prefetched");
+    if constexpr (fits) {
+      const std::size_t count = std::min(size_ - first, probe_group_size);
+      Key keys[probe_group_size];
+      for (std::size_t i = 0; i != count; ++i) keys[i] = key_part(std::invoke(key_of, element(first + i)));
+      container.run_probes({keys, count});
+    }
+  }
+
+  Elements elements_;
+  std::size_t size_;
+  std::tuple<std::conditional_t<HasProbes<Arguments>, const Arguments&, std::decay_t<Arguments>>...> arguments_;
+};
+
+/// Returns true if the arguments start with a container, and a function follows each container.
+template <class... Arguments>
+consteval bool has_keys_for_each_container() {
+  constexpr std::array is_container{HasProbes<Arguments>..., true};
+  return sizeof...(Arguments) != 0 && is_container[0] &&
+         std::adjacent_find(is_container.begin(), is_container.end(), std::logical_and()) == is_container.end();
+}
+
 }  // namespace detail
+
+/// Returns an input range over `elements` that looks ahead: before each group of 32 elements, it loads their entries
+/// into the CPU's cache, so that the cache misses overlap. Use it only inside a handler or a query.
+///
+///     for (const Move* move : lockstep::prefetched(*m.moves(), accounts, &Move::from, &Move::to)) apply(*move);
+///
+/// `elements` is a vector of a message, or anything else with size() and operator[]. It must not change during the
+/// loop. `arguments` is a Map, HashMap or Table, and then one function for each key that an element will look up in it.
+/// More containers may follow, each with its functions. The loop may change the containers, but not destroy them.
+///
+/// A function is a getter, or a lambda that takes an element. It may be called before the loop has validated the
+/// element, or not at all, so it must not fail or have side effects. The searches only read, and never trap.
+template <class Elements, class... Arguments>
+[[nodiscard]] auto prefetched(Elements&& elements, const Arguments&... arguments) {
+  static_assert(
+      detail::has_keys_for_each_container<Arguments...>(),
+      "lockstep: prefetched() needs a Map, a HashMap or a Table and then the functions that give its keys, as "
+      "in prefetched(*m.moves(), accounts, &Move::from)");
+  return detail::Lookahead<Elements, Arguments...>(std::forward<Elements>(elements), arguments...);
+}
+
 }  // namespace lockstep

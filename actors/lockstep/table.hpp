@@ -23,6 +23,7 @@
 
 #include <array>
 #include <ranges>
+#include <span>
 #include <tuple>
 #include <utility>
 #include <vector>
@@ -394,6 +395,8 @@ class Table {
 
   /// Serves lockstep::Prefetch. The table must not be empty.
   void start_probe(detail::Probe& probe, Key key) const { rows().start_probe(probe, key); }
+  /// Serves lockstep::prefetched(). The table must not be empty.
+  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const { rows().run_probes(keys); }
 
   /// Returns the rows in the order of the index that has this name.
   template <detail::NameLiteral name>

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <numeric>
 #include <random>
 #include <string>
+#include <vector>
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
@@ -57,6 +59,7 @@ struct Store {
 
   void on(const Do& m, Context& cx) {
     if (m.op() == 0) return cx.stop();
+    if (m.op() % 5000 == 2) return add_many(m.a());
     if (m.op() % 4 == 1) {
       numbers.erase(m.a());
       pairs.erase(PairKey{m.a(), 0});
@@ -70,6 +73,24 @@ struct Store {
   }
   void on(const Pass& m, Context&) {
     if (rows.erase(m.a()) == 0) rows.insert(Row{m.a(), rows.size()});
+  }
+
+  /// Outgrows the arena's memory, so that the lookahead meets nodes in the Overflow.
+  void add_many(std::uint64_t first) {
+    std::vector<std::uint64_t> keys(3000);
+    std::iota(keys.begin(), keys.end(), first);
+    const auto add = [&](std::uint64_t key) {
+      numbers[key] += 1;
+      pairs[PairKey{key, 0}] += 1;
+      if (rows.erase(key) == 0) rows.insert(Row{key, 0});
+    };
+    if constexpr (has_hints) {
+      const auto wrong_pair = [](std::uint64_t key) { return PairKey{key, fatal_part}; };
+      const std::identity same;
+      for (const std::uint64_t key : prefetched(keys, numbers, same, pairs, wrong_pair, rows, same)) add(key);
+    } else {
+      for (const std::uint64_t key : keys) add(key);
+    }
   }
 };
 
@@ -93,7 +114,7 @@ Checkpoint run(const Application& program, std::uint32_t executors) {
   return replayer.end();
 }
 
-TEST_CASE("right and wrong prefetch hints change no result, and run no comparison of the application") {
+TEST_CASE("right and wrong hints and lookahead change no result, and run no comparison of the application") {
   const Checkpoint expected = run(application<Store<false>>(), 1);
   for (const std::uint32_t executors : {1U, 2U}) {
     const Checkpoint hinted = run(application<Store<true>>(), executors);
@@ -151,6 +172,63 @@ TEST_CASE("a hint names a key for each of the first elements of a vector") {
   using Key = decltype(Portfolio::holdings)::key_type;
   CHECK((hinted_keys<Key, Prefetch<&Portfolio::holdings, &Order::id, &Order::names>>(actor, named) ==
          std::vector<Key>{{3, "a"}, {3, "to"}}));
+}
+
+TEST_CASE("lookahead yields each element once, and asks for each key at the start of its group") {
+  StandaloneArena memory;
+  HashMap<std::uint64_t, int> accounts;
+  for (std::uint64_t key = 0; key != detail::min_lookahead_entries; ++key) accounts[2 * key] = 0;
+  for (const std::size_t size : {0U, 1U, 3U, 4U, 31U, 32U, 33U, 36U, 64U, 1000U}) {
+    CAPTURE(size);
+    std::vector<std::uint64_t> keys(size), asked, seen;
+    std::iota(keys.begin(), keys.end(), 0);
+    const auto key_of = [&](std::uint64_t key) {
+      CHECK(seen.size() == key / 32 * 32);
+      asked.push_back(key);
+      return key;
+    };
+    static_assert(std::ranges::input_range<decltype(prefetched(keys, accounts, key_of))>);
+    for (const std::uint64_t key : prefetched(std::vector(keys), accounts, key_of)) seen.push_back(key);
+    CHECK(seen == keys);
+    if (size % 32 < detail::min_lookahead_elements) keys.resize(size / 32 * 32);
+    CHECK(asked == keys);
+  }
+}
+
+TEST_CASE("lookahead writes nothing, reads a query's temporary containers, and lets the loop empty them") {
+  StandaloneArena memory;
+  MessageBuilder builder(4096);
+  const auto bytes = detail::with_arguments<Order>(
+      Fields<Order>{.levels = std::vector(100, Level(1, 6)), .names = std::array{"7", "", "absent", "1999"}},
+      [&](const auto&... each) { return builder.encode<Order>(each...); });
+  const Order& order = decode<Order>(bytes.data());
+  const auto fill_and_walk = [&](const auto& after_filling) {
+    Map<std::uint64_t, std::uint64_t> numbers;
+    HashMap<String, String> texts;
+    for (std::uint64_t key = 0; key != 2000; ++key) {
+      numbers[key] = key;
+      texts[std::to_string(key)] = std::string(20, 'x');
+    }
+    after_filling();
+    std::size_t found = 0;
+    for (const auto* name : prefetched(*order.names(), texts, std::identity()))
+      found += texts.count(name->string_view());
+    CHECK(found == 2);
+    for (const Level* level : prefetched(*order.levels(), numbers, &Level::size)) {
+      found += numbers.count(level->size());
+      if (found != 50 || numbers.empty()) continue;
+      CHECK_FALSE(memory.arena().undo_log().has_entries());
+      numbers.clear();
+    }
+    CHECK(found == 50);
+  };
+  SUBCASE("in a handler") {
+    fill_and_walk([&] { memory.commit(); });
+  }
+  SUBCASE("in a query") {
+    const QueryStep query(memory.arena());
+    fill_and_walk([] { REQUIRE_FALSE(Arena::is_current_contiguous()); });
+  }
 }
 
 }  // namespace lockstep::prefetcher_test

@@ -5,6 +5,7 @@
 /// violated precondition is a misuse trap. BasicMap owns the entries, and `Index` (MapTree or HashTable) locates them.
 
 #include <iterator>
+#include <span>
 
 #include "lockstep/cursor.hpp"
 #include "lockstep/detail/elements.hpp"
@@ -282,6 +283,8 @@ class alignas(8) BasicMap {
 
   /// Serves lockstep::Prefetch. The map must not be empty.
   void start_probe(Probe& probe, Key key) const { index_.start_probe(probe, key); }
+  /// Serves lockstep::prefetched(), with at most probe_group_size keys. The map must not be empty.
+  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const { index_.run_probes(keys); }
 
  protected:
   [[nodiscard]] const Index& index() const { return index_; }

@@ -5,6 +5,8 @@
 /// Entries with equal hashes are sorted by the bytes of their keys, so the iteration order depends only on the set of
 /// keys and on the hash secret.
 
+#include <span>
+
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/probe.hpp"
@@ -58,6 +60,27 @@ class HashTable {
     probe.at = &buckets_.chain(probe.hash);
     probe.advance = probe_ref;
     __builtin_prefetch(probe.at);
+  }
+  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
+    keep_prefetches();
+    Probe probes[probe_group_size];
+    for (std::size_t i = 0; i != keys.size(); ++i) start_probe(probes[i], keys[i]);
+    Probe* active[probe_group_size];
+    std::size_t active_count = 0;
+    const auto keep_if_active = [&](Probe& probe) {
+      active[active_count] = &probe;
+      active_count += probe.advance != nullptr ? 1 : 0;
+    };
+    for (Probe& probe : std::span(probes, keys.size())) {
+      probe_ref(probe);
+      keep_if_active(probe);
+    }
+    while (active_count != 0) {
+      for (Probe* const probe : std::span(active, std::exchange(active_count, 0))) {
+        probe_node(*probe);
+        keep_if_active(*probe);
+      }
+    }
   }
 
   /// Checks that an iterator's position still refers to an entry of this table, and returns it. Traps otherwise.

@@ -13,6 +13,8 @@
 #include <emmintrin.h>
 #endif
 
+#include <span>
+
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/probe.hpp"
 
@@ -227,10 +229,27 @@ class MapTree {
   void start_probe(Probe& probe, Key key) const {
     probe.set_key(key);
     probe.at = bytes_at<true>(root_);
-    probe.advance = probe_node;
+    probe.advance = probe_node<true>;
     __builtin_prefetch(probe.at);
     if (!has_tree()) [[unlikely]]
       probe.advance = probe_list;
+  }
+  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
+    if (!has_tree()) return;
+    keep_prefetches();
+    Probe storage[probe_group_size];
+    const std::span probes(storage, keys.size());
+    for (std::size_t i = 0; i != keys.size(); ++i) {
+      probes[i].set_key(keys[i]);
+      probes[i].at = bytes_at<false>(root_);
+    }
+    // All leaves have the same depth.
+    for (std::uint32_t levels = level_of(root_) + 1; levels != 0; --levels) {
+      for (Probe& probe : probes) probe_node<false>(probe);
+    }
+    for (Probe& probe : probes) {
+      if (probe.advance != nullptr) probe_entry(probe);
+    }
   }
 
   /// Returns the first entry whose key does not satisfy `is_before`, as std::partition_point does.
@@ -503,19 +522,20 @@ class MapTree {
       }
     }
   };
+  template <bool is_contiguous>
   static void probe_node(Probe& probe) {
     const Key key = probe.key<std::remove_cvref_t<Key>>();
     if (const auto& leaf = *static_cast<const MapLeaf*>(probe.at); leaf.level == 0) {
       probe.advance = nullptr;
       const std::uint64_t matches = match_labels(leaf, label_of(key));
       if (matches == 0) return;
-      probe.at = bytes_at<true>(leaf.refs[__builtin_ctzll(matches)]);
+      probe.at = bytes_at<is_contiguous>(leaf.refs[__builtin_ctzll(matches)]);
       prefetch_bytes(probe.at, sizeof(Entry));
       if constexpr (!std::is_trivially_copyable_v<K> || !std::is_trivially_copyable_v<V>) probe.advance = probe_entry;
       return;
     }
     const auto& inner = *static_cast<const Inner*>(probe.at);
-    probe.at = bytes_at<true>(inner.refs[count_up_to<ProbeTraits>(inner.labels + 1, inner.count - 1, key)]);
+    probe.at = bytes_at<is_contiguous>(inner.refs[count_up_to<ProbeTraits>(inner.labels + 1, inner.count - 1, key)]);
     if (inner.level == 1) return prefetch_bytes(probe.at, sizeof(MapLeaf));
     prefetch_bytes(probe.at, sizeof(Inner));
   }

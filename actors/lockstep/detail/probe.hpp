@@ -17,6 +17,9 @@
 
 namespace lockstep::detail {
 
+/// The number of probes that lockstep::prefetched() runs together.
+inline constexpr std::size_t probe_group_size = 32;
+
 struct Probe {
   static constexpr std::size_t max_key_bytes = 32;
 
@@ -71,6 +74,11 @@ template <class T>
 #pragma GCC unroll 8
   for (std::size_t offset = 0; offset < bytes; offset += 64) __builtin_prefetch(first + offset);
   if (bytes > 16) __builtin_prefetch(first + bytes - 1);
+}
+
+/// Marks the calling function as having an effect. g++ may otherwise delete calls of a function that only prefetches.
+[[gnu::always_inline]] inline void keep_prefetches() {
+  asm volatile("");
 }
 
 /// Prefetches the text of `value` if it is a String, or that of its fields if it is a struct.

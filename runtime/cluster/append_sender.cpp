@@ -178,13 +178,16 @@ std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end)
 Result<BatchView> AppendSender::batch(Index index, const consensus::Entry& entry) {
   Stream& stream = *encoding_;
   const bool is_new = index > stream.last_index;
-  const std::optional<BatchView> found =
-      is_new && encoded_bytes_ >= full_request_bytes ? std::nullopt : find(stream, index, entry);
+  const std::optional<BatchView> found = find(stream, index, entry);
   if (!found) return fail(ErrorCode::incomplete, "the batch waits for a later request");
   if (is_new) encoded_bytes_ += entry_bytes(found->payload.size());
   stream.last_index = index;
   stream.last_term = entry.term;
   return *found;
+}
+
+bool AppendSender::is_request_full() const {
+  return encoded_bytes_ >= full_request_bytes;
 }
 
 /// Returns the batch of a Raft entry. The view is valid until the stream asks for another batch.

@@ -109,6 +109,7 @@ class AppendSender final : private BatchSource {
   [[nodiscard]] consensus::Index sendable_end(const Stream& stream, consensus::Index match_index) const;
   std::uint64_t send_request(consensus::NodeId peer, Stream& stream, consensus::Index end);
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
+  [[nodiscard]] bool is_request_full() const override;
   [[nodiscard]] std::optional<BatchView> find(Stream& stream, consensus::Index index, const consensus::Entry& entry);
   [[nodiscard]] std::optional<BatchView> read(Stream& stream, consensus::Index index, consensus::Term term);
 

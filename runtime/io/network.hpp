@@ -9,6 +9,7 @@
 /// * Each connection has at most one send in flight. Its data must stay valid until the `sent` event.
 /// * Data arrives in order. pause() applies backpressure by leaving data in the kernel, which closes the TCP window.
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -59,6 +60,9 @@ struct NetworkEvent {
   std::span<const std::byte> data{};
 };
 
+/// Two buffers that are sent as if they were one.
+using SendParts = std::array<std::span<const std::byte>, 2>;
+
 class Network {
  public:
   virtual ~Network() = default;
@@ -73,6 +77,10 @@ class Network {
   [[nodiscard]] virtual std::span<const NetworkEvent> poll() = 0;
   /// Sends all of `bytes`, then reports `sent`. Must not be called while a send of this connection is in flight.
   virtual void send(ConnectionId connection, std::span<const std::byte> bytes) = 0;
+  /// Sends as much of `parts` as the connection takes at once, and returns that number of bytes. It uses the buffers
+  /// only during the call, and reports no `sent` event. The result may always be 0. Pass the rest to send(), which also
+  /// reports any error. Must not be called while a send of this connection is in flight.
+  [[nodiscard]] virtual std::size_t try_send(ConnectionId, const SendParts& /*parts*/) { return 0; }
   /// Stops reading. Data that was received but not yet reported is kept until resume(), and so is an EOF that follows
   /// it. Events that poll() has already returned stay valid. If paused connections occupy too many receive buffers,
   /// their data is reported despite the pause.

@@ -32,6 +32,9 @@ class NetworkSplit {
     void stop_listening() override { split_.network_.stop_listening(); }
     std::span<const NetworkEvent> poll() override;
     void send(ConnectionId id, std::span<const std::byte> bytes) override { split_.network_.send(id, bytes); }
+    std::size_t try_send(ConnectionId id, const SendParts& parts) override {
+      return split_.network_.try_send(id, parts);
+    }
     void pause(ConnectionId id) override { split_.network_.pause(id); }
     void resume(ConnectionId id) override { split_.network_.resume(id); }
     void close(ConnectionId id) override { split_.network_.close(id); }

@@ -306,4 +306,28 @@ TEST_CASE("a paused connection cannot hold all receive buffers") {
   });
 }
 
+TEST_CASE("try_send takes what fits without blocking, and send continues after it") {
+  on_each_backend([](Backend backend) {
+    Server server(backend);
+    const Descriptor client = connect_to(server.port());
+    const ConnectionId id = server.accept();
+    const int buffer_bytes = 128 << 10;
+    REQUIRE(::setsockopt(server.network().socket_of(id), SOL_SOCKET, SO_SNDBUF, &buffer_bytes, sizeof(int)) == 0);
+    REQUIRE(::setsockopt(client.get(), SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof(int)) == 0);
+    const auto data = pattern(2 << 20, 1);
+    const std::span<const std::byte> all(data);
+    const std::size_t taken = server.network().try_send(id, {all.first(100), all.subspan(100)});
+    CHECK(taken > 100);
+    REQUIRE(taken < all.size());
+    server.send(id, all.subspan(taken));
+    std::vector<std::byte> received;
+    std::thread reader([&] { received = receive_exactly(client.get(), all.size()); });
+    server.until([&] { return server.sent[id] == 1; });
+    reader.join();
+    CHECK(received == data);
+    server.network().close(id);
+    CHECK(server.network().try_send(id, {all, all}) == 0);
+  });
+}
+
 }  // namespace lockstep::network_test

@@ -8,6 +8,7 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
 #include <sys/un.h>
 
 #include <algorithm>
@@ -228,6 +229,16 @@ Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
 
 Endpoints endpoints_of(int socket) {
   return {read_endpoint(socket, ::getsockname), read_endpoint(socket, ::getpeername)};
+}
+
+std::size_t send_without_waiting(int socket, const SendParts& parts) {
+  iovec buffers[] = {{const_cast<std::byte*>(parts[0].data()), parts[0].size()},
+                     {const_cast<std::byte*>(parts[1].data()), parts[1].size()}};
+  msghdr message{};
+  message.msg_iov = buffers;
+  message.msg_iovlen = parts.size();
+  const ssize_t sent = ::sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+  return sent < 0 ? 0 : static_cast<std::size_t>(sent);
 }
 
 bool is_accept_retryable(int error) {

@@ -5,6 +5,7 @@
 
 #include <sys/socket.h>
 
+#include <cstddef>
 #include <string>
 
 #include "base/descriptor.hpp"
@@ -51,6 +52,9 @@ struct DialingSocket {
 
 /// Returns the addresses of a connected socket. An address that cannot be read has the default value.
 [[nodiscard]] Endpoints endpoints_of(int socket);
+
+/// Returns the number of bytes that the socket has taken, or 0 after any error. Never blocks.
+[[nodiscard]] std::size_t send_without_waiting(int socket, const SendParts& parts);
 
 /// Returns true if an accept error affects only one connection. After other errors, such as EMFILE, the listener must
 /// back off.

@@ -119,6 +119,13 @@ void FakeNetwork::send(io::ConnectionId id, std::span<const std::byte> bytes) {
   if (socket->remote != nullptr) fabric_->transmit(*socket->remote, socket->sending);
 }
 
+std::size_t FakeNetwork::try_send(io::ConnectionId id, const io::SendParts& parts) {
+  FakeSocket* const socket = checked(id);
+  if (socket == nullptr || socket->remote == nullptr) return 0;
+  LOCKSTEP_ASSERT(socket->sending.empty(), "a connection must have at most one send in flight");
+  return fabric_->transmit_some(*socket->remote, parts);
+}
+
 void FakeNetwork::pause(io::ConnectionId id) {
   if (FakeSocket* const socket = checked(id)) socket->paused = true;
 }
@@ -258,6 +265,18 @@ void PeerFabric::transmit(FakeSocket& to, std::string_view data) {
   const std::size_t first = data.size() < 2 ? data.size() : 1 + random_() % (data.size() - 1);
   to.inbox.push_back({at_ns, std::string(data.substr(0, first))});
   if (first != data.size()) to.inbox.push_back({at_ns, std::string(data.substr(first))});
+}
+
+std::size_t PeerFabric::transmit_some(FakeSocket& to, const io::SendParts& parts) {
+  std::size_t limit = window_bytes_ - std::min(window_bytes_, to.inbox_bytes);
+  std::size_t sent = 0;
+  for (const std::span<const std::byte> part : parts) {
+    if (random_() % 8 == 0) limit = std::min<std::size_t>(limit, sent + random_() % (part.size() + 1));
+    const std::size_t bytes = std::min(part.size(), limit - sent);
+    if (bytes != 0) transmit(to, {reinterpret_cast<const char*>(part.data()), bytes});
+    sent += bytes;
+  }
+  return sent;
 }
 
 std::int64_t PeerFabric::arrival_ns() {

@@ -63,6 +63,7 @@ class FakeNetwork final : public io::Network {
   void stop_listening() override { listening_ = false; }
   [[nodiscard]] std::span<const io::NetworkEvent> poll() override;
   void send(io::ConnectionId id, std::span<const std::byte> bytes) override;
+  std::size_t try_send(io::ConnectionId id, const io::SendParts& parts) override;
   void pause(io::ConnectionId id) override;
   void resume(io::ConnectionId id) override;
   void close(io::ConnectionId id) override;
@@ -133,6 +134,8 @@ class PeerFabric {
 
   [[nodiscard]] io::ConnectionId connect(Node from, const io::Endpoint& to);
   void transmit(FakeSocket& to, std::string_view data);
+  /// Transmits all of `parts` or a random prefix, within the receive window. Returns the number of bytes.
+  [[nodiscard]] std::size_t transmit_some(FakeSocket& to, const io::SendParts& parts);
   /// Returns a random arrival time for a packet that is sent now.
   [[nodiscard]] std::int64_t arrival_ns();
   [[nodiscard]] std::int64_t now_ns() const { return clock_.steady_ns(); }

@@ -24,6 +24,10 @@ using consensus::InstallRequest;
 using consensus::VoteReply;
 using consensus::VoteRequest;
 
+/// A smaller payload costs less to copy than to send with a system call of its own.
+constexpr std::size_t min_tail_bytes = 4096;
+
+/// Skips the payloads of an append_request, which have their own digests. `body` may therefore lack the last one.
 std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte> body) {
   std::uint64_t seed = 0;
   std::memcpy(&seed, &header, sizeof seed);
@@ -91,11 +95,17 @@ class AppendFrame {
     write_entry({batch, term}, output_);
     ++body_.entries;
   }
-  void finish() {
+  /// Ends the frame with an entry whose payload the caller sends. The payload must need no padding.
+  void finish_before_payload(consensus::Term term, const BatchView& batch) {
+    append(output_, object_bytes(EntryHead{term, 0, *batch.header}));
+    ++body_.entries;
+    finish(batch.payload.size());
+  }
+  void finish(std::size_t tail_bytes = 0) {
     const auto at = [&](std::size_t offset) { return output_.data() + start_ + offset; };
     std::memcpy(at(sizeof(PeerFrameHeader)), &body_, sizeof body_);
-    PeerFrameHeader header{static_cast<std::uint32_t>(body_bytes()), PeerFrameKind::append_request, {}, 0};
-    header.check = check_of(header, std::as_bytes(std::span(output_)).subspan(start_ + sizeof header, header.length));
+    PeerFrameHeader header{static_cast<std::uint32_t>(body_bytes() + tail_bytes), PeerFrameKind::append_request, {}, 0};
+    header.check = check_of(header, std::as_bytes(std::span(output_)).subspan(start_ + sizeof header));
     std::memcpy(at(0), &header, sizeof header);
   }
 
@@ -107,7 +117,8 @@ class AppendFrame {
   AppendRequestBody body_;
 };
 
-void write(const AppendRequest& request, BatchSource& batches, std::size_t max_body, std::string& output) {
+void write(const AppendRequest& request, BatchSource& batches, std::size_t max_body, std::string& output,
+           std::span<const std::byte>* tail) {
   std::size_t done = 0;
   do {
     AppendFrame frame(request, done, output);
@@ -115,7 +126,17 @@ void write(const AppendRequest& request, BatchSource& batches, std::size_t max_b
       const auto batch = batches.batch(request.previous_index + 1 + done, request.entries[done]);
       if (!batch || entry_bytes(batch->payload.size()) + sizeof(AppendRequestBody) > max_body) return frame.finish();
       if (!frame.fits(batch->payload.size(), max_body)) break;
-      frame.add(request.entries[done++].term, *batch);
+      const consensus::Term term = request.entries[done].term;
+      ++done;
+      const bool is_last = done == request.entries.size() || batches.is_request_full();
+      const bool can_be_tail =
+          batch->payload.size() >= min_tail_bytes && batch->payload.size() % peer_body_alignment == 0;
+      if (is_last && can_be_tail && tail != nullptr) {
+        *tail = batch->payload;
+        return frame.finish_before_payload(term, *batch);
+      }
+      frame.add(term, *batch);
+      if (is_last) return frame.finish();
     }
     frame.finish();
   } while (done < request.entries.size());
@@ -193,11 +214,12 @@ void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::strin
   append(output, body);
 }
 
-void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output) {
+void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output,
+                   std::span<const std::byte>* tail) {
   std::visit(
       [&]<class Body>(const Body& body) {
         if constexpr (std::is_same_v<Body, AppendRequest>)
-          write(body, batches, max_body, output);
+          write(body, batches, max_body, output, tail);
         else if constexpr (std::is_same_v<Body, InstallRequest>)
           write_install(body, output);
         else

@@ -286,6 +286,8 @@ class BatchSource {
   virtual ~BatchSource() = default;
   /// Returns the batch for `entry`. On error, the request is sent without this and later entries.
   [[nodiscard]] virtual Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) = 0;
+  /// Returns true if the request must end with the batch that batch() has just returned.
+  [[nodiscard]] virtual bool is_request_full() const { return false; }
 };
 
 /// Appends an encoded entry to `output`.
@@ -300,7 +302,11 @@ void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::strin
 
 /// Appends `message` as one or more frames of at most `max_body` body bytes. An append request stops before the first
 /// batch that is unavailable or too large.
-void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output);
+///
+/// If `tail` is not null and the message ends with a large payload, that payload is not copied. `*tail` then points to
+/// it until the next call of `batches`, and the caller must send it directly after `output`.
+void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output,
+                   std::span<const std::byte>* tail = nullptr);
 
 /// A decoded message. `batches` points into the frame body.
 struct PeerMessage {

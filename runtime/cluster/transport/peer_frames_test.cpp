@@ -83,6 +83,20 @@ TEST_CASE("Raft messages round-trip") {
   }
 }
 
+TEST_CASE("only a large last payload is left out of the output, and the bytes on the wire are the same") {
+  History history({5000, 100, 6000});
+  for (const Index last : {1U, 2U, 3U}) {
+    std::string whole;
+    write_message({2, history.request(0, last)}, history, max_body_bytes(4096), whole);
+    std::string output;
+    std::span<const std::byte> tail;
+    write_message({2, history.request(0, last)}, history, max_body_bytes(4096), output, &tail);
+    CHECK(tail.data() == (last == 2 ? nullptr : history.batches[last - 1].view().payload.data()));
+    for (const std::byte each : tail) output.push_back(static_cast<char>(each));
+    CHECK(output == whole);
+  }
+}
+
 TEST_CASE("an append request carries its batches unchanged") {
   History history({100, 33, 5000});
   std::string output;

@@ -423,8 +423,23 @@ std::string* PeerMesh::output_for(consensus::NodeId node) {
 }
 
 void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
-  if (std::string* const output = output_for(message.peer); output != nullptr)
-    write_message(message, batches, find_node(message.peer)->connection->channel->max_sent_body(), *output);
+  std::string* const output = output_for(message.peer);
+  if (output == nullptr) return;
+  Connection& connection = *find_node(message.peer)->connection;
+  std::span<const std::byte> tail;
+  write_message(message, batches, connection.channel->max_sent_body(), *output, &tail);
+  if (!tail.empty()) send_with_tail(connection, tail);
+}
+
+[[gnu::noinline]] void PeerMesh::send_with_tail(Connection& connection, std::span<const std::byte> tail) {
+  std::string& output = connection.channel->output();
+  const std::size_t sent =
+      connection.sending ? 0 : network_.try_send(connection.id, {std::as_bytes(std::span(output)), tail});
+  if (sent != 0) connection.last_sent_ns = now_ns_;
+  const std::size_t sent_of_output = std::min(sent, output.size());
+  const std::span<const std::byte> rest = tail.subspan(sent - sent_of_output);
+  output.erase(0, sent_of_output);
+  output.append(reinterpret_cast<const char*>(rest.data()), rest.size());
 }
 
 void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {

@@ -153,7 +153,9 @@ class PeerMesh {
   int poll(const Now& now, PeerHandler& handler);
   /// Returns true if poll() or flush() has work that deadline_ns() does not cover. The caller must then call both.
   [[nodiscard]] bool has_work();
-  /// Queues a Raft message, reading its entries from `batches`.
+  /// Queues a Raft message, reading its entries from `batches`. A large last batch is sent at once from its own buffer,
+  /// and only what the connection does not take is copied. Nothing refers to a batch after the call, so a slow peer
+  /// cannot delay the reuse of a buffer.
   void send(const consensus::Message& message, BatchSource& batches);
   /// Queues a frame whose body is already encoded.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
@@ -237,6 +239,8 @@ class PeerMesh {
   void drop_silent();
   void send_keepalives();
   void flush(Connection& connection);
+  /// Sends the connection's output and then `tail`. Leaves the unsent rest of both in the output.
+  void send_with_tail(Connection& connection, std::span<const std::byte> tail);
   /// Returns the peer's output buffer, or null if the peer is disconnected or the buffer is full.
   [[nodiscard]] std::string* output_for(consensus::NodeId node);
 

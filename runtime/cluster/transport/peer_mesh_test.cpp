@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <array>
 #include <deque>
 #include <map>
@@ -10,7 +11,9 @@
 
 #include "base/clock.hpp"
 #include "base/testing/results.hpp"
+#include "journal/testing/batches.hpp"
 #include "journal/testing/scratch_directory.hpp"
+#include "runtime/cluster/log_entry.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/testing/test_authority.hpp"
@@ -169,6 +172,42 @@ TEST_CASE("members connect over TLS and a stalled handshake times out") {
   CHECK(began);
   CHECK(in_time);
   CHECK(net.all_connected());
+}
+
+struct LatestBatch final : BatchSource {
+  Result<BatchView> batch(consensus::Index, const consensus::Entry&) override { return owned.view(); }
+  OwnedBatch owned;
+};
+
+TEST_CASE("a batch's buffer may be overwritten as soon as it is sent, also to a stalled peer") {
+  const ScratchDirectory scratch;
+  const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "authority").credentials("member");
+  for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+    CAPTURE(seed);
+    Simulated net(seed, seed % 2 == 0 ? &credentials : nullptr);
+    REQUIRE(net.wait([&] { return net.all_connected(); }));
+    net.fabric.set_window_bytes(100'000);
+    BatchMaker maker(seed);
+    LatestBatch source;
+    std::deque<consensus::Message> expected;
+    int direct_sends = 0;
+    for (consensus::Index previous = 0; previous != 80; ++previous) {
+      if (previous == 60) net.fabric.cut(0, 1);
+      source.owned = previous % 25 == 20 ? maker.make({300'000}) : maker.make_random(4, 8000);
+      const consensus::AppendRequest request{1, previous, 1, 0, {must(entry_of(1, source.owned.view()))}};
+      const std::uint64_t bytes_before = net.fabric.bytes();
+      net.meshes[0]->send({2, request}, source);
+      if (net.fabric.bytes() != bytes_before) ++direct_sends;
+      std::ranges::fill(source.owned.buffer.span(), std::byte{0xee});
+      expected.push_back({1, request});
+      for (consensus::Index polls = previous % 4; polls != 0; --polls) net.poll_once();
+    }
+    net.fabric.heal();
+    // The inbox verifies the digest of each payload.
+    REQUIRE(net.wait([&] { return net.inboxes[1].messages.size() == expected.size(); }));
+    CHECK(net.inboxes[1].messages == expected);
+    CHECK(direct_sends > 10);
+  }
 }
 
 TEST_CASE("keepalives preserve idle connections and partitioned connections time out") {

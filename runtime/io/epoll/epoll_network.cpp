@@ -198,6 +198,13 @@ void EpollNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   send_some(ConnectionTable<Connection>::slot_of(id));
 }
 
+std::size_t EpollNetwork::try_send(ConnectionId id, const SendParts& parts) {
+  const Connection* const connection = connections_.find(id);
+  if (connection == nullptr) return 0;
+  LOCKSTEP_ASSERT(!connection->sending, "a connection must have at most one send in flight");
+  return send_without_waiting(connection->fd, parts);
+}
+
 void EpollNetwork::send_some(std::uint32_t slot) {
   Connection& connection = connections_.at(slot);
   while (!connection.rest.empty()) {

@@ -29,6 +29,7 @@ class EpollNetwork final : public Network {
   void stop_listening() override;
   std::span<const NetworkEvent> poll() override;
   void send(ConnectionId id, std::span<const std::byte> bytes) override;
+  std::size_t try_send(ConnectionId id, const SendParts& parts) override;
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;

@@ -238,6 +238,18 @@ void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   push(id, *session);
 }
 
+std::size_t TlsNetwork::try_send(ConnectionId id, const SendParts& parts) {
+  Session* const session = find(id);
+  if (session == nullptr) return 0;
+  LOCKSTEP_ASSERT(!session->sent_event_pending, "a connection must have at most one send in flight");
+  // Ciphertext must not queue behind a send, because decrypt() takes a long queue for an attack.
+  if (session->sending) return 0;
+  std::size_t taken = encrypt(id, *session, parts[0]);
+  if (taken == parts[0].size()) taken += encrypt(id, *session, parts[1]);
+  push(id, *session);
+  return taken;
+}
+
 void TlsNetwork::close(ConnectionId id) {
   if (Session* const session = find(id); session != nullptr) {
     session->closed_locally = true;
@@ -247,24 +259,34 @@ void TlsNetwork::close(ConnectionId id) {
   network_.close(id);
 }
 
-void TlsNetwork::push(ConnectionId id, Session& session) {
-  if (session.sending) return;
+std::size_t TlsNetwork::encrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
+  if (bytes.empty()) return 0;
   SSL* const ssl = session.ssl.get();
-  if (!session.unsent.empty())
-    // The extra 512 bytes are for the headers and tags of the TLS records.
-    session.output.reserve(std::min(session.unsent.size(), part_bytes) + 512);
-  while (session.fault.empty() && !session.unsent.empty() && SSL_is_init_finished(ssl) != 0 &&
+  // The extra 512 bytes are for the headers and tags of the TLS records.
+  session.output.reserve(std::min(bytes.size(), part_bytes) + 512);
+  std::size_t taken = 0;
+  while (session.fault.empty() && taken != bytes.size() && SSL_is_init_finished(ssl) != 0 &&
          session.output.size() < part_bytes) {
     ERR_clear_error();
     const int put =
-        SSL_write(ssl, session.unsent.data(), static_cast<int>(std::min(session.unsent.size(), record_bytes)));
-    if (put <= 0) return fail(id, session, reason(ssl));
-    session.unsent = session.unsent.subspan(static_cast<std::size_t>(put));
+        SSL_write(ssl, bytes.data() + taken, static_cast<int>(std::min(bytes.size() - taken, record_bytes)));
+    if (put <= 0) {
+      fail(id, session, reason(ssl));
+      break;
+    }
+    taken += static_cast<std::size_t>(put);
     if (++session.records % records_per_key == 0) {
       SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED);
       SSL_do_handshake(ssl);  // Emits the KeyUpdate message.
     }
   }
+  return taken;
+}
+
+void TlsNetwork::push(ConnectionId id, Session& session) {
+  if (session.sending) return;
+  const std::size_t taken = encrypt(id, session, session.unsent);
+  session.unsent = session.unsent.subspan(taken);
   if (session.output.empty()) return;
   session.ciphertext.swap(session.output);
   session.sending = true;

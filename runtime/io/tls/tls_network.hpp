@@ -41,6 +41,7 @@ class TlsNetwork final : public Network {
   void stop_listening() override { network_.stop_listening(); }
   std::span<const NetworkEvent> poll() override;
   void send(ConnectionId id, std::span<const std::byte> bytes) override;
+  std::size_t try_send(ConnectionId id, const SendParts& parts) override;
   void pause(ConnectionId id) override { network_.pause(id); }
   void resume(ConnectionId id) override { network_.resume(id); }
   Endpoints endpoints(ConnectionId id) override { return network_.endpoints(id); }
@@ -80,6 +81,9 @@ class TlsNetwork final : public Network {
   void take(const NetworkEvent& event);
   /// Appends the plaintext to received_, which must have room, and sends any handshake response.
   [[nodiscard]] Decrypted decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
+  /// Encrypts `bytes` until the next chunk is full, and returns how many it has taken. Closes the connection on
+  /// failure.
+  [[nodiscard]] std::size_t encrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
   /// Encrypts and sends the next chunk, unless a send is in flight.
   void push(ConnectionId id, Session& session);
   void finish_send(ConnectionId id, Session& session);

@@ -323,6 +323,14 @@ void UringNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   arm_send(ConnectionTable<Connection>::slot_of(id));
 }
 
+std::size_t UringNetwork::try_send(ConnectionId id, const SendParts& parts) {
+  if (options_.sqpoll_cpu >= 0) return 0;  // Leave the work of sending to the kernel's thread.
+  const Connection* const connection = find_open(id);
+  if (connection == nullptr) return 0;
+  LOCKSTEP_ASSERT(!connection->sending, "a connection must have at most one send in flight");
+  return send_without_waiting(connection->fd, parts);
+}
+
 void UringNetwork::arm_send(std::uint32_t slot) {
   Connection& connection = connections_.at(slot);
   ++connection.outstanding;

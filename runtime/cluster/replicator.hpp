@@ -67,6 +67,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
+  /// See Sequencer::may_have_work() for the other input.
+  [[nodiscard]] bool may_have_work() const override { return has_reads(); }
 
   /// Broadcasts this member's state hashes and compares them with those of peers. Call on the replicator's thread.
   void take_checkpoint(const Checkpoint& checkpoint, bool is_served) {

@@ -33,6 +33,7 @@ class Agent {
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
   /// Called by other threads to decide whether to wake this agent's thread. Returns false if they have given the agent
   /// no work. An override may use relaxed loads, because the caller issues a memory fence after producing the work.
+  /// The agents on the sequencer's thread report only urgent input; see Sequencer::may_have_work().
   [[nodiscard]] virtual bool may_have_work() const { return true; }
 };
 

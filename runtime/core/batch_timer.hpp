@@ -29,6 +29,8 @@ class BatchTimer final : public Agent {
     if (sealed_ != pool_.sealed() || committed_ != pool_.committed().read() || executed_ != committed_) measure(now);
     return 0;
   }
+  /// The sequencer has this thread woken after each batch.
+  [[nodiscard]] bool may_have_work() const override { return false; }
 
   [[nodiscard]] const LatencyHistogram& commit_latency() const { return commit_; }
   [[nodiscard]] const LatencyHistogram& execution_latency() const { return execution_; }

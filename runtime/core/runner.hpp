@@ -5,8 +5,12 @@
 /// may have work.
 ///
 /// An idle runner spins for `spin_ns`, then sleeps in its I/O reactor or, without one, on a futex. To avoid lost
-/// wakeups, the runner sets `asleep_` and polls once more before sleeping, and other threads issue a fence before
-/// reading the flag.
+/// wakeups, the runner sets `state_` and polls once more before sleeping, and other threads issue a fence before
+/// reading it.
+///
+/// Each wakeup is a system call. A busy runner with agents therefore wakes only one executor's thread, which *relays*
+/// the wakeup to the others. Only a thread that has finished its last poll is chosen, and it relays before its next
+/// poll, so no handler can delay that. An executor's runner must have the other executors' runners as its peers.
 ///
 /// A runner with a reactor can also poll executors, so that one thread takes a request from its socket to its reply.
 /// A handler may be slow, so such a runner has a standby thread. If one call of the executors lasts for a whole
@@ -95,6 +99,11 @@ class Runner {
   enum class Role { runner, standby };
   /// The values of turn_. Any other value is the number of a running call of the executors.
   static constexpr std::uint64_t polling = 0, taken_over = UINT64_MAX;
+  /// The values of state_.
+  static constexpr std::uint32_t awake = 0;
+  static constexpr std::uint32_t may_be_asleep = 1;  ///< In the last poll before a sleep, or asleep in the reactor.
+  static constexpr std::uint32_t parked = 2;         ///< Past that poll. Only a runner without a reactor parks.
+  static constexpr std::uint32_t must_relay = 3;     ///< Woken from `parked`, and yet to call wake_peers().
 
   void loop(Role role);
   [[nodiscard]] std::optional<std::int64_t> poll_before_sleep(Role role);
@@ -104,9 +113,13 @@ class Runner {
   int execute(Now& now);
   void take_back();
   void stand_by();
-  [[nodiscard]] bool spin(Role role);
+  [[nodiscard]] int spin(Role role);
   void sleep(std::int64_t timeout_ns);
-  void wake_peers();
+  void end_sleep();
+  void wake_peers(int work_items);
+  [[nodiscard]] bool may_have_work() const;
+  [[nodiscard]] bool has_only_executors() const { return agents_.empty(); }
+  [[nodiscard]] bool try_request_relay();
   [[nodiscard]] std::int64_t next_deadline_ns(Role role) const;
 
   RunnerOptions options_;
@@ -122,6 +135,7 @@ class Runner {
   std::uint64_t calls_ = 0;
   PollMeter polls_;
   std::int64_t measure_at_ns_ = INT64_MAX;
+  std::int64_t busy_until_ns_ = INT64_MIN;
   // The runner releases the agents by storing a call's number. The standby acquires them by exchanging that number for
   // `taken_over`, and releases them again by setting is_returned_.
   std::atomic<std::uint64_t> turn_{polling};
@@ -130,9 +144,9 @@ class Runner {
   std::atomic<bool> stop_{false};
   std::atomic<std::uint64_t> sleeps_{0};
   std::atomic<std::int64_t> due_ns_{INT64_MAX};  // Relaxed: publishes no other data.
-  // 1 while sleeping or about to sleep. The runner sets it before its final poll; the waking thread clears it. Both put
-  // a seq_cst fence between their store and their load (Dekker).
-  alignas(64) std::atomic<std::uint32_t> asleep_{0};
+  // The runner leaves `awake` before its last poll, and a waking thread reads the state after it has produced work.
+  // Both put a seq_cst fence between their store and their load (Dekker). Only the runner itself clears `must_relay`.
+  alignas(64) std::atomic<std::uint32_t> state_{awake};
 };
 
 }  // namespace lockstep

@@ -4,6 +4,11 @@
 #include <doctest/doctest.h>
 
 #include <algorithm>
+#include <array>
+#include <functional>
+#include <memory>
+#include <utility>
+#include <vector>
 
 #include "base/testing/results.hpp"
 
@@ -83,6 +88,82 @@ TEST_CASE("no wakeup is lost between two runners") {
   first.join();
   second.join();
   CHECK(std::max(ping.load(), pong.load()) >= passes);
+}
+
+struct Worker final : Agent {
+  [[nodiscard]] std::string_view name() const override { return "worker"; }
+  int do_work(const Now&) override {
+    if (during_poll) std::exchange(during_poll, {})();
+    return has_task.exchange(false, std::memory_order_relaxed) ? reported_items : 0;
+  }
+  [[nodiscard]] bool may_have_work() const override { return has_task.load(std::memory_order_relaxed); }
+  std::atomic<bool> has_task{false};
+  int reported_items = 0;
+  std::function<void()> during_poll;
+};
+
+/// One runner with an agent, and three sleeping executors. These report no work, so only a relay makes them wake
+/// others.
+struct FanOut {
+  FanOut() {
+    const std::vector<Agent*> none;
+    for (Worker& worker : workers) {
+      const std::vector<Agent*> one{&worker};
+      runners.push_back(std::make_unique<Runner>(RunnerOptions{}, clock, nullptr, runners.empty() ? one : none,
+                                                 runners.empty() ? none : one));
+      runners.back()->poll_unless_asleep(false);
+    }
+    Runner::connect_peers(runners);
+  }
+  void give_tasks(int work_items) {
+    workers[0].reported_items = work_items;
+    for (Worker& worker : workers) worker.has_task.store(true, std::memory_order_relaxed);
+    runners[0]->poll_unless_asleep(true);
+  }
+  bool finishes_task(std::size_t index) {
+    runners[index]->poll_unless_asleep(false);
+    return !workers[index].may_have_work();
+  }
+
+  SystemClock clock;
+  std::array<Worker, 4> workers;
+  std::vector<std::unique_ptr<Runner>> runners;
+};
+
+TEST_CASE_FIXTURE(FanOut, "only a busy runner leaves its wakeups to an executor, which relays them before it works") {
+  give_tasks(1);
+  for (const std::size_t index : {3U, 2U, 1U}) CHECK(finishes_task(index));
+  give_tasks(1000);
+  give_tasks(1000);
+  runners[1]->notify();
+  for (const std::size_t index : {2U, 3U}) CHECK_FALSE(finishes_task(index));
+  workers[1].during_poll = [&] {
+    for (const std::size_t index : {2U, 3U}) CHECK(finishes_task(index));
+  };
+  CHECK(finishes_task(1));
+}
+
+TEST_CASE_FIXTURE(FanOut, "an executor in a slow handler is not asked to relay") {
+  workers[1].has_task.store(true, std::memory_order_relaxed);
+  workers[1].during_poll = [&] {
+    give_tasks(1000);
+    for (const std::size_t index : {2U, 3U}) CHECK(finishes_task(index));
+  };
+  runners[1]->notify();
+  CHECK(finishes_task(1));
+}
+
+TEST_CASE_FIXTURE(FanOut, "no relayed wakeup is lost") {
+  for (const std::size_t index : {1U, 2U, 3U}) {
+    runners[index]->notify();  // A thread starts awake.
+    runners[index]->start();
+  }
+  for (int round = 0; round != 2000; ++round) {
+    give_tasks(1000);
+    while (std::ranges::any_of(workers, &Worker::may_have_work)) std::this_thread::yield();
+  }
+  for (const auto& runner : runners) runner->request_stop();
+  for (const auto& runner : runners) runner->join();
 }
 
 TEST_CASE("an idle runner sleeps until an agent's deadline") {

@@ -104,6 +104,11 @@ class ByteRing {
   [[nodiscard]] bool has_frames() const {
     return head_.value.load(std::memory_order_relaxed) != tail_.value.load(std::memory_order_relaxed);
   }
+  /// Estimates the size of those frames, with their headers. Any thread may call it, and the loads are relaxed.
+  [[nodiscard]] std::uint64_t queued_bytes() const {
+    const std::uint64_t head = head_.value.load(std::memory_order_relaxed);
+    return tail_.value.load(std::memory_order_relaxed) - head;
+  }
 
   // Methods for the producer thread.
 

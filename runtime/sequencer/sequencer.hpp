@@ -170,6 +170,10 @@ class Sequencer final : public Agent {
   [[nodiscard]] std::string_view name() const override { return "sequencer"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
+  /// Also answers for the other agents of this thread, which report only their urgent input. The result is true if no
+  /// batch is in progress, and when the last executor has finished one. Any other input thus waits for one batch at
+  /// most, or until the thread's next deadline.
+  [[nodiscard]] bool may_have_work() const override;
 
  private:
   static constexpr std::uint32_t nothing_claimed = UINT32_MAX;
@@ -265,6 +269,8 @@ class Sequencer final : public Agent {
     std::uint64_t executed = 0;
     std::int64_t until_real_ns = INT64_MIN;
   } idle_;
+  /// BatchPool::executed_by_all() at the last poll. Relaxed: an outdated value only causes a needless wakeup.
+  std::atomic<std::uint64_t> seen_executed_{0};
   std::optional<Activation> activation_;
   std::size_t paused_rings_ = 0;
   std::atomic<std::uint64_t> saved_index_{0};  ///< The last checkpoint with which this sequencer has saved the objects.

@@ -82,6 +82,30 @@ TEST_CASE_FIXTURE(Fixture, "records that were queued before the node stepped dow
   CHECK(RecordCursor(pool.view(1).payload).next()->payload.size() == 3);
 }
 
+TEST_CASE_FIXTURE(Fixture, "during a batch, the sequencer asks to be woken only for work that it can do") {
+  ByteRing ring(1 << 16, 4096);
+  sequencer.add_inbound(ring);
+  CHECK(sequencer.may_have_work());
+  enqueue(ring, "first");
+  work();
+  enqueue(ring, "waits for the commit");
+  CHECK_FALSE(sequencer.may_have_work());
+  enqueue(ring, std::string(small_batch_bytes / 2, 'x'));
+  CHECK(sequencer.may_have_work());
+  pool.publish_committed(1);
+  work();
+  pool.publish_committed(2);
+  CHECK_FALSE(sequencer.may_have_work());
+  enqueue(ring, "can be sealed");
+  CHECK(sequencer.may_have_work());
+  work();
+  CHECK_FALSE(sequencer.may_have_work());
+  pool.publish_executed(0, 1);
+  CHECK(sequencer.may_have_work());
+  work();
+  CHECK_FALSE(sequencer.may_have_work());
+}
+
 TEST_CASE("all records that wait in a ring join one batch") {
   BatchPool pool({.buffers = 4, .max_batch_bytes = 1 << 16, .executors = 1});
   Sequencer sequencer(pool, {}, {});

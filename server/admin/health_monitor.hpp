@@ -33,6 +33,7 @@ class HealthMonitor final : public Agent {
   /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }
+  [[nodiscard]] bool may_have_work() const override { return false; }
 
   [[nodiscard]] const TrafficHistory& traffic() const { return traffic_; }
   /// Returns the CPU time of the polls of the thread that runs Raft.

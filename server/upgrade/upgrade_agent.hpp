@@ -72,6 +72,7 @@ class UpgradeAgent final : public Agent {
   [[nodiscard]] std::string_view name() const override { return "upgrade"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
+  [[nodiscard]] bool may_have_work() const override { return is_coordinating(); }
 
  private:
   int work(const Now& now);

@@ -15,6 +15,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t copy_offsets[2] = {0, hard_state_second_copy};
+constexpr std::size_t start_hints_offset = sizeof(HardState::config) - sizeof(StartHints);
 
 Digest checksum_of(HardState state) {
   state.copy = 0;
@@ -147,11 +148,13 @@ Result<void> HardStateFile::store(HardState next) {
 void put_log_base(const LogBase& base, HardState& state) {
   LOCKSTEP_ASSERT(base.members.size() <= log_base_members_bytes, "membership must fit in the hard state");
   const LogBaseHead head{base.index, base.term};
+  const StartHints hints = start_hints_of(state);
   std::ranges::fill(state.config, std::uint8_t{0});
   state.config_index = base.members_index;
   state.config_bytes = static_cast<std::uint32_t>(sizeof head + base.members.size());
   std::memcpy(state.config, &head, sizeof head);
   if (!base.members.empty()) std::memcpy(state.config + sizeof head, base.members.data(), base.members.size());
+  put_start_hints(hints, state);
 }
 
 Result<std::optional<LogBase>> log_base_of(const HardState& state) {
@@ -166,16 +169,31 @@ Result<std::optional<LogBase>> log_base_of(const HardState& state) {
   return LogBase{head.index, head.term, state.config_index, {members.begin(), members.end()}};
 }
 
+StartHints start_hints_of(const HardState& state) {
+  StartHints hints;
+  if (state.config_bytes <= start_hints_offset) std::memcpy(&hints, state.config + start_hints_offset, sizeof hints);
+  return hints;
+}
+
+void put_start_hints(const StartHints& hints, HardState& state) {
+  if (state.config_bytes <= start_hints_offset) std::memcpy(state.config + start_hints_offset, &hints, sizeof hints);
+}
+
+void put_recorded_skips(const RecordedSkips& skips, HardState& state) {
+  put_start_hints({start_hints_of(state).snapshot_members, skips}, state);
+}
+
 void put_snapshot_members(const LogBase& newest, HardState& state) {
-  SnapshotMembers& stored = state.snapshot_members;
-  stored = {};
-  if (newest.members.size() > stored.members.size()) return;
-  stored = {newest.index, newest.members_index, newest.members.size()};
-  std::ranges::copy(newest.members, stored.members.begin());
+  SnapshotMembers stored;
+  if (newest.members.size() <= stored.members.size()) {
+    stored = {newest.index, newest.members_index, newest.members.size()};
+    std::ranges::copy(newest.members, stored.members.begin());
+  }
+  put_start_hints({stored, start_hints_of(state).recorded_skips}, state);
 }
 
 std::optional<LogBase> snapshot_base_of(const HardState& state) {
-  const SnapshotMembers& stored = state.snapshot_members;
+  const SnapshotMembers stored = start_hints_of(state).snapshot_members;
   const bool is_current = stored.snapshot_index != 0 && stored.snapshot_index == state.snapshot_index;
   if (!is_current || stored.members_bytes > stored.members.size()) return std::nullopt;
   const auto members = std::span(stored.members).first(stored.members_bytes);

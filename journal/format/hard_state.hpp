@@ -19,8 +19,7 @@
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
 /// The boot clock, the backup index, the witness ID, the index of a resumption and the confirmed break follow, up to
-/// offset 2384, and then the membership at the newest snapshot and the recorded skips. The last 512 bytes hold the
-/// highest batch index that each cluster member is known to have stored.
+/// offset 2384. The last 512 bytes hold the highest batch index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -106,6 +105,15 @@ struct RecordedSkips {
 };
 static_assert(sizeof(RecordedSkips) == 264 && offsetof(RecordedSkips, unbanned) == 8);
 
+/// Lets a start read less of the journal. Zeros are always valid. The hints are the last bytes of HardState::config,
+/// unless the log base needs those. Version 0.4.0 ignores them there, whereas it rejects a reserved byte that is set.
+/// Its executable must still open the directory after an upgrade, to replay its own batches.
+struct StartHints {
+  SnapshotMembers snapshot_members;
+  RecordedSkips recorded_skips;
+};
+static_assert(sizeof(StartHints) == 1032 && offsetof(StartHints, recorded_skips) == 768);
+
 /// For each node ID, the highest committed batch that the member is known to have stored, or 0.
 using AcknowledgedIndexes = std::array<std::uint64_t, 64>;
 
@@ -149,9 +157,7 @@ struct HardState {
   std::uint64_t resumed_after_index = 0;
   /// The last break that an operator confirmed on this node. The node serves only once its journal has that break.
   HistoryBreak confirmed_break;
-  SnapshotMembers snapshot_members;
-  RecordedSkips recorded_skips;
-  std::uint8_t zero2[3584 - 3416] = {};
+  std::uint8_t zero2[3584 - 2384] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -159,8 +165,7 @@ struct HardState {
   [[nodiscard]] std::uint64_t node_id() const { return replica_id != 0 ? replica_id : std::max(founder_id, 1U); }
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
-static_assert(offsetof(HardState, snapshot_members) == 2384 && offsetof(HardState, acknowledged) == 3584);
-static_assert(offsetof(HardState, recorded_skips) == 3152);
+static_assert(offsetof(HardState, acknowledged) == 3584);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
 static_assert(offsetof(HardState, copy) == 26 && offsetof(HardState, flags) == 28);
 static_assert(offsetof(HardState, cluster_id) == 32 && offsetof(HardState, replica_id) == 48);
@@ -243,6 +248,11 @@ void put_log_base(const LogBase& base, HardState& state);
 /// Decodes the Raft log's compaction point. Returns nullopt if there is none, and ErrorCode::corrupt if it is invalid.
 [[nodiscard]] Result<std::optional<LogBase>> log_base_of(const HardState& state);
 
+/// Returns zeros if the log base leaves no room for the hints.
+[[nodiscard]] StartHints start_hints_of(const HardState& state);
+/// Does nothing if the log base leaves no room for the hints.
+void put_start_hints(const StartHints& hints, HardState& state);
+void put_recorded_skips(const RecordedSkips& skips, HardState& state);
 /// Stores the membership at the snapshot of batch `newest.index`. Stores none if it does not fit.
 void put_snapshot_members(const LogBase& newest, HardState& state);
 /// Returns the Raft metadata at the newest snapshot, or nullopt if `state` lacks its membership.

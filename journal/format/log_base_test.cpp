@@ -49,7 +49,7 @@ TEST_CASE("the hard state returns the membership of its newest snapshot, unless 
   state.snapshot_index = 9;
   state.snapshot_term = 2;
   CHECK_FALSE(snapshot_base_of(state));
-  LogBase newest{9, 2, 5, std::vector<std::byte>(state.snapshot_members.members.size(), std::byte{7})};
+  LogBase newest{9, 2, 5, std::vector<std::byte>(SnapshotMembers().members.size(), std::byte{7})};
   put_snapshot_members(newest, state);
   CHECK(snapshot_base_of(state) == newest);
   newest.index = 10;
@@ -58,6 +58,33 @@ TEST_CASE("the hard state returns the membership of its newest snapshot, unless 
   newest.members.emplace_back();
   put_snapshot_members(newest, state);
   CHECK_FALSE(snapshot_base_of(state));
+}
+
+TEST_CASE("the hints for a start use only bytes that version 0.4.0 ignores, and give way to a large log base") {
+  HardState state;
+  put_recorded_skips({.last_batch = 7}, state);
+  put_snapshot_members({9, 2, 5, {std::byte{1}}}, state);
+  const HardState empty;
+  const auto* const bytes = reinterpret_cast<const std::uint8_t*>(&state);
+  CHECK(bytes[1248] == 9);
+  CHECK(bytes[2016] == 7);
+  CHECK(std::memcmp(state.zero2, empty.zero2, sizeof state.zero2) == 0);
+
+  LogBase base{70, 3, 12, std::vector<std::byte>(1000, std::byte{0xFF})};
+  put_log_base(base, state);
+  CHECK(log_base_of(state).value() == base);
+  CHECK(start_hints_of(state).recorded_skips.last_batch == 7);
+
+  for (const std::size_t size : {std::size_t{1001}, log_base_members_bytes}) {
+    base.members.resize(size, std::byte{0xFF});
+    put_log_base(base, state);
+    put_recorded_skips({.last_batch = 8}, state);
+    CHECK(log_base_of(state).value() == base);
+    CHECK(start_hints_of(state).recorded_skips.last_batch == 0);
+  }
+  base.members.resize(1);
+  put_log_base(base, state);
+  CHECK(start_hints_of(state).recorded_skips.last_batch == 0);
 }
 
 }  // namespace lockstep::log_base_test

@@ -91,10 +91,10 @@ std::optional<InvocationId> unbanned_by(const RecordView& record) {
 Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory) {
   const auto oldest = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
+  const std::uint64_t recorded_batch = start_hints_of(oldest.hard_state()).recorded_skips.last_batch;
   std::uint64_t first = UINT64_MAX;
   for (const auto& [path, skip] : files)
-    if (skip.end_batch() > oldest.position().index &&
-        skip.invocation.batch > oldest.hard_state().recorded_skips.last_batch)
+    if (skip.end_batch() > oldest.position().index && skip.invocation.batch > recorded_batch)
       first = std::min(first, skip.invocation.batch);
   return first;
 }
@@ -108,8 +108,8 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
   skips.all = skips.unrecorded;
   std::erase_if(skips.unrecorded, [&](const Skip& skip) { return skip.invocation.batch < from_index; });
   if (from_index != 0)
-    std::ranges::copy_if(oldest.hard_state().recorded_skips.unbanned, std::back_inserter(skips.unbanned),
-                         &InvocationId::is_valid);
+    std::ranges::copy_if(start_hints_of(oldest.hard_state()).recorded_skips.unbanned,
+                         std::back_inserter(skips.unbanned), &InvocationId::is_valid);
   if (!force_scan && skips.all.empty() && (oldest.hard_state().flags & hard_state_has_skips) == 0) return skips;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
   for (;;) {

@@ -38,7 +38,7 @@ struct Skips {
                                        std::uint64_t from_index = 0);
 
 /// Returns the first batch that has the file of a skip which still affects the journal, and which
-/// HardState::recorded_skips does not cover. Returns UINT64_MAX if there is none.
+/// StartHints::recorded_skips does not cover. Returns UINT64_MAX if there is none.
 [[nodiscard]] Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory);
 
 /// Creates the file of a skip, atomically and durably.

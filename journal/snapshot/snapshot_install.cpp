@@ -99,6 +99,7 @@ Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& 
   next.config_index = page_.config_index;
   next.config_bytes = page_.config_bytes;
   std::memcpy(next.config, page_.config, sizeof next.config);
+  put_start_hints(start_hints_of(state.value()), next);
   const auto base = LOCKSTEP_TRY(log_base_of(next));
   next.snapshot_term = base->term;
   if (next.recovery_target_index <= page_.index) {

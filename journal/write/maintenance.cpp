@@ -52,7 +52,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
     put_snapshot_members(pending_mark_->newest, next);
   }
   next.acknowledged = acknowledged_;
-  next.recorded_skips = recorded_skips_;
+  put_recorded_skips(recorded_skips_, next);
   next.boot_clock = boot_clock_;
   next.resumed_after_index = resumed_after_index_;
   next.backup_index = backup_index_;

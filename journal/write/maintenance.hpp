@@ -124,7 +124,7 @@ class JournalMaintenance {
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;
-  RecordedSkips recorded_skips_ = state_.recorded_skips;
+  RecordedSkips recorded_skips_ = start_hints_of(state_).recorded_skips;
   BootClock boot_clock_ = state_.boot_clock;
   std::uint64_t backup_index_ = state_.backup_index;
   std::uint64_t resumed_after_index_ = state_.resumed_after_index;

@@ -245,8 +245,9 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
                     ": has served since it was restored, so its copies may differ; restore it again, or list only this "
                     "node in [cluster] members and add the others with `lockstep cluster add`");
   state.founder_id = env.config.cluster_node;
+  const RecordedSkips recorded_skips = start_hints_of(state).recorded_skips;
   state.config_bytes = 0;
-  state.snapshot_members = {};
+  put_start_hints({{}, recorded_skips}, state);
   if (start.snapshot) put_log_base(cluster::base_of({start.position.index, 1, 1, members}), state);
   state.term = members.size() > 1 ? 1 : std::max<std::uint64_t>(state.term, 1) + 1;
   state.voted_for = 0;

@@ -74,7 +74,7 @@ Result<void> set_start_snapshot(Disk& disk, const std::string& directory, HardSt
   next.snapshot_digest = snapshot.digest();
   next.last_build = {.id = own_build_bytes(), .start_index = index};
   next.confirmed_break = snapshot.header().last_break;
-  next.recorded_skips = {};  // A fenced member has not executed its unban records.
+  put_recorded_skips({}, next);  // A fenced member has not executed its unban records.
   return hard_state.store(next);
 }
 

@@ -11,18 +11,19 @@ namespace lockstep {
 InlineReplayer::InlineReplayer(const Application& application, const Genesis& genesis, const Options& options)
     : shards_(genesis.shards),
       genesis_(genesis_digest(genesis)),
+      placement_(options.executors),
       reply_store_(options.executors, 1),
       collector_(genesis.shards, options.executors, genesis_),
       due_(options.executors),
       done_(options.executors) {
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, options.message_ring_bytes, genesis.message_bytes);
-  if (application.has_global_queries()) directory_.emplace(genesis, options.executors);
+  if (application.has_global_queries()) directory_.emplace(genesis, placement_);
   for (std::uint32_t index = 0; index < options.executors; ++index) {
     Executor::Options executor{.application = &application,
                                .genesis = genesis,
                                .index = index,
-                               .executors = options.executors,
+                               .placement = &placement_,
                                .reply_store = &reply_store_,
                                .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,

@@ -13,6 +13,7 @@
 #include "lockstep/application.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/queries/query_server.hpp"
@@ -77,6 +78,7 @@ class InlineReplayer {
 
   std::uint32_t shards_;
   Digest genesis_;
+  Placement placement_;
   SharedReplyStore reply_store_;
   std::optional<MessageRings> message_rings_;
   CheckpointCollector collector_;

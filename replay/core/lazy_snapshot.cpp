@@ -34,7 +34,7 @@ LazySnapshot::LazySnapshot(StoredActors actors, StructureCheck structure, Execut
 }
 
 LazySnapshot::Place LazySnapshot::place_in(std::uint32_t shard, std::uint64_t index) const {
-  return {execution_.host(executor_of(shard, execution_.executors())), shard, static_cast<std::uint32_t>(index)};
+  return {execution_.host(execution_.placement().executor_of(shard)), shard, static_cast<std::uint32_t>(index)};
 }
 
 LazySnapshot::Place LazySnapshot::place_of(std::size_t entry) const {

@@ -1,7 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/core/replay_start.hpp"
 
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
 #include "base/log.hpp"
+#include "lockstep/detail/actor_header.hpp"
 #include "replay/core/replay.hpp"
 
 namespace lockstep {
@@ -21,7 +26,38 @@ Result<void> verify_without_actors(SnapshotReader& snapshot) {
   return {};
 }
 
+/// Returns the number of handlers that an entry of the snapshot has run. An actor that is not in memory counts as 1.
+std::uint64_t handlers_of_entry(SnapshotReader& snapshot, const SnapshotImages& images, std::size_t entry) {
+  constexpr std::size_t head_bytes = sizeof(ArenaHeader) + sizeof(ActorHeader);
+  const SnapshotArena& arena = snapshot.arenas()[entry];
+  if (arena.actor_type == 0 || arena.image_bytes < head_bytes) return 0;
+  std::span<const std::byte> head;
+  if (!images.empty()) {
+    head = images[entry].bytes();
+  } else if (snapshot.memory() != nullptr) {
+    head = snapshot.page_at(arena.offset, head_bytes).value_or(head);
+  }
+  if (head.empty()) return 1;
+  ActorHeader header;
+  std::memcpy(&header, &head[sizeof(ArenaHeader)], sizeof header);
+  return header.invocations;
+}
+
 }  // namespace
+
+std::vector<std::uint64_t> ReplayStart::shard_loads(std::vector<std::uint64_t> measured) {
+  std::vector<std::uint64_t> loads = std::move(measured);
+  if (std::ranges::max(loads) == 0 && snapshot && snapshot->shards().size() == loads.size()) {
+    std::size_t entry = 0;
+    for (std::size_t shard = 0; shard < loads.size(); ++shard) {
+      for (const std::size_t end = entry + snapshot->shards()[shard].arenas; entry < end; ++entry)
+        loads[shard] += handlers_of_entry(*snapshot, images, entry);
+    }
+  }
+  const std::uint64_t divisor = (std::ranges::max(loads) >> 20U) + 1;
+  for (std::uint64_t& load : loads) load /= divisor;
+  return loads;
+}
 
 Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& application, const Genesis& of,
                                                           Execution::Options options) {

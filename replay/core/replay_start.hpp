@@ -3,9 +3,11 @@
 
 /// Chooses where replay starts. Blocking, read-only and single-threaded.
 
+#include <cstdint>
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "journal/read/reader.hpp"
@@ -28,6 +30,11 @@ struct ReplayStart {
   std::optional<SnapshotReader> snapshot;
   JournalPosition position;    ///< Journal position of the snapshot, or zero without one.
   SnapshotImages images = {};  ///< The snapshot's images, if they were kept. execution() takes them.
+
+  /// Returns the load to expect of each shard, given those that a node has `measured`. If all of those are 0, counts
+  /// the handlers that the snapshot's actors have run. Scales the result to below 2^20, so that new measurements soon
+  /// outweigh it. Reads no file. Call before execution().
+  [[nodiscard]] std::vector<std::uint64_t> shard_loads(std::vector<std::uint64_t> measured);
 
   /// Creates the executors and loads the snapshot, if any. Replaces `options.last_index` with `position.index`.
   [[nodiscard]] Result<std::unique_ptr<Execution>> execution(const Application& application, const Genesis& of,

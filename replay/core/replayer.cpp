@@ -19,6 +19,7 @@
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -189,11 +190,14 @@ Result<void> Replayer::load(std::uint64_t batch) {
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   skips_ = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current)).all;
   if (from.snapshot && !options_.migrates) hashes_ = checkpoint_of(from.snapshot->header());
+  std::vector<std::uint64_t> loads;
+  if (options_.own_threads) loads = from.shard_loads(CrashMarkers::read_shard_loads(disk, path, genesis_.shards));
   const Result<void> restored = restore(from, {.executors = options_.executors,
                                                .max_batch_bytes = batch_bytes_limit,
                                                .skips = skips_,
                                                .unskip = options_.unskip,
-                                               .sparse_buffers = true});
+                                               .sparse_buffers = true,
+                                               .expected_loads = std::move(loads)});
   if (!restored && restored.error().code == ErrorCode::corrupt && actor_reading() == ActorReading::defer)
     restored_ = restored;
   LOCKSTEP_TRY(restored);
@@ -376,7 +380,7 @@ Result<void> Replayer::load_all_actors() {
 
 void Replayer::for_each_actor(const std::function<void(const ActorSummary&)>& visit) {
   for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
-    ActorHost& host = execution_->host(executor_of(number, options_.executors));
+    ActorHost& host = execution_->host(execution_->placement().executor_of(number));
     ShardMemory& memory = host.shard(number).memory;
     memory.digest();
     for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
@@ -408,7 +412,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
   std::vector<std::vector<SavedTables>> saved;
   for (const auto& executor : executors) saved.push_back(save_tables(*executor));
   for (std::uint32_t number = 0; number < saved[0].size(); ++number) {
-    const std::uint32_t owner = executor_of(number, static_cast<std::uint32_t>(executors.size()));
+    const std::uint32_t owner = executors[0]->options().placement->executor_of(number);
     LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));
   }
   LOCKSTEP_TRY(writer.seal(header, application.schema()));

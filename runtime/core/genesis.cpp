@@ -13,6 +13,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "lockstep/detail/message.hpp"
+#include "runtime/core/placement.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,7 +28,8 @@ constexpr LimitField limit_field(const char* name, std::uint64_t lowest, std::ui
 }
 
 constexpr LimitField all_limit_fields[] = {
-    limit_field<&Limits::shards>("shards", 1, 4096, "Number of shards (groups of actors). Affects execution order."),
+    limit_field<&Limits::shards>("shards", 1, Placement::shards_limit,
+                                 "Number of shards (groups of actors). Affects execution order."),
     limit_field<&Limits::max_rounds>(
         "max_rounds", 1, 4096,
         "Longest chain of actor messages that one batch runs. Later batches continue longer chains."),

@@ -8,6 +8,7 @@
 #include <cstring>
 #include <new>
 #include <thread>
+#include <tuple>
 #include <utility>
 
 #include "base/error.hpp"
@@ -18,6 +19,11 @@ namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint64_t crash_markers_version = 5;
+
+std::size_t marker_file_bytes(std::uint32_t shards) {
+  static_assert(sizeof(Counter) == 8);
+  return CrashMarkers::loads_offset + shards * sizeof(Counter);
+}
 
 /// Copies an object that another thread may be writing, as the reader of a seqlock does.
 __attribute__((noinline, no_sanitize("thread"))) InvocationInfo copy_unsynchronized(const InvocationInfo& invocation) {
@@ -59,6 +65,10 @@ class CrashMarkers::Store final : public CrashMarkerStore {
   void save() override {
     while (is_saving_.test_and_set(std::memory_order_acquire)) std::this_thread::yield();  // Pairs with clear().
     for (std::uint32_t i = 0; i < executors_limit; ++i) copy_marker(live_.slots()[i], saved_.slots()[i]);
+    for (std::uint32_t shard = 0; shard < live_.shards_; ++shard) {
+      const std::uint64_t load = live_.shard_loads()[shard].value();
+      if (Counter& saved = saved_.shard_loads()[shard]; saved.value() != load) saved.set(load);
+    }
     is_saving_.clear(std::memory_order_release);
   }
 
@@ -80,25 +90,39 @@ class CrashMarkers::Store final : public CrashMarkerStore {
 
 Result<void> CrashMarkers::detach(Disk& disk, const std::string& directory) {
   const std::string path = directory + "/" + file_name;
-  CrashMarkers saved(LOCKSTEP_TRY(disk.map_shared(path, sizeof(File))));
-  void* const copy = ::mmap(nullptr, sizeof(File), PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  const std::size_t bytes = marker_file_bytes(shards_);
+  CrashMarkers saved(LOCKSTEP_TRY(disk.map_shared(path, bytes)), shards_);
+  void* const copy = ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (copy == MAP_FAILED) return system_failure("allocate a copy of", path, errno);
-  std::memcpy(copy, saved.memory_.get(), sizeof(File));
-  if (::mremap(copy, sizeof(File), sizeof(File), MREMAP_MAYMOVE | MREMAP_FIXED, memory_.get()) == MAP_FAILED) {
+  std::memcpy(copy, saved.memory_.get(), bytes);
+  if (::mremap(copy, bytes, bytes, MREMAP_MAYMOVE | MREMAP_FIXED, memory_.get()) == MAP_FAILED) {
     const int error = errno;
-    ::munmap(copy, sizeof(File));
+    ::munmap(copy, bytes);
     return system_failure("remap", path, error);
   }
-  store_ = std::make_shared<Store>(CrashMarkers(memory_), std::move(saved));
+  store_ = std::make_shared<Store>(CrashMarkers(memory_, shards_), std::move(saved));
   return {};
 }
 
-Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
-  static_assert(sizeof(File) == 8320 && offsetof(File, executed_batch) == 16 && offsetof(File, slots) == 128);
-  auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
-  CrashMarkers crash_markers(std::move(memory));
+Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory, std::uint32_t shards) {
+  static_assert(sizeof(File) == loads_offset && offsetof(File, executed_batch) == 16 && offsetof(File, slots) == 128);
+  const std::string path = directory + "/" + file_name;
+  // A file of version 0.4.0 has no loads, and map_shared() would reset it because of its size.
+  if (const auto old = OwnedFile::open(disk, path, OpenMode::write_direct);
+      old && disk.size(old->id()).value_or(0) == loads_offset)
+    LOCKSTEP_TRY(disk.truncate(old->id(), marker_file_bytes(shards)));
+  auto memory = LOCKSTEP_TRY(disk.map_shared(path, marker_file_bytes(shards)));
+  CrashMarkers crash_markers(std::move(memory), shards);
   crash_markers.initialize();
   return crash_markers;
+}
+
+std::vector<std::uint64_t> CrashMarkers::read_shard_loads(Disk& disk, const std::string& directory,
+                                                          std::uint32_t shards) {
+  std::vector<std::uint64_t> loads(shards);
+  if (const auto file = OwnedFile::open(disk, directory + "/" + file_name, OpenMode::read))
+    std::ignore = disk.read(file->id(), loads_offset, std::as_writable_bytes(std::span(loads)));
+  return loads;
 }
 
 void CrashMarkers::initialize() {
@@ -121,6 +145,10 @@ CrashMarkers::File& CrashMarkers::file() const {
 
 CrashMarker* CrashMarkers::slots() {
   return file().slots;
+}
+
+std::span<Counter> CrashMarkers::shard_loads() {
+  return {reinterpret_cast<Counter*>(memory_.get() + loads_offset), shards_};
 }
 
 std::uint64_t CrashMarkers::executed_batch() const {

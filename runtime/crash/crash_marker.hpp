@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/metrics.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/invocation_id.hpp"
 
@@ -97,18 +98,25 @@ static_assert(offsetof(CrashMarker, has_crashed) == 84 && offsetof(CrashMarker, 
 /// clients, a node therefore moves the markers to ordinary memory, and from then on copies them to the file
 /// periodically and on a crash.
 ///
-///      0       8         16         24        128
-///     +-------+---------+----------+---------+---------------------+
-///     | magic | version | executed | zeros   | markers: 64 × 128 B |
-///     +-------+---------+----------+---------+---------------------+
+/// The file also counts the handlers of each shard, so that the next process can balance its executors. Any values are
+/// valid there, because no result depends on them.
 ///
-/// Single-threaded, except that each executor writes its own marker.
+///      0       8         16         24        128                   8320
+///     +-------+---------+----------+---------+---------------------+---------------------+
+///     | magic | version | executed | zeros   | markers: 64 × 128 B | loads: shards × 8 B |
+///     +-------+---------+----------+---------+---------------------+---------------------+
+///
+/// Single-threaded, except that each executor writes its own marker and the loads of its shards.
 class CrashMarkers {
  public:
   static constexpr std::uint32_t executors_limit = 64;
   static constexpr const char* file_name = "crashmarkers";
+  static constexpr std::size_t loads_offset = 8320;
 
-  [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
+  [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory, std::uint32_t shards);
+  /// Returns the load of each shard without changing the file. Returns zeros if it cannot read them.
+  [[nodiscard]] static std::vector<std::uint64_t> read_shard_loads(Disk& disk, const std::string& directory,
+                                                                   std::uint32_t shards);
 
   /// Returns the invocations that were running when the previous process was ended from outside, as by SIGKILL.
   [[nodiscard]] std::span<const InvocationInfo> interrupted() const { return interrupted_; }
@@ -121,6 +129,8 @@ class CrashMarkers {
   /// Returns the array in which each executor records what it is running. The array has executors_limit entries and
   /// lives as long as this object.
   [[nodiscard]] CrashMarker* slots();
+  /// Returns the number of handlers that each shard has run. The array lives as long as this object.
+  [[nodiscard]] std::span<Counter> shard_loads();
 
   /// Keeps a stalled disk from blocking the executors when they update their crash markers. Replaces the memory-mapped
   /// file with ordinary memory at the same address, so the caller must then call save() periodically. `disk` must
@@ -134,11 +144,13 @@ class CrashMarkers {
  private:
   struct File;
   class Store;
-  explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
+  CrashMarkers(std::shared_ptr<std::byte[]> memory, std::uint32_t shards)
+      : memory_(std::move(memory)), shards_(shards) {}
   [[nodiscard]] File& file() const;
   void initialize();
 
   std::shared_ptr<std::byte[]> memory_;
+  std::uint32_t shards_;
   std::vector<InvocationInfo> interrupted_;
   std::shared_ptr<CrashMarkerStore> store_;  // Null until detach().
 };

@@ -16,7 +16,7 @@ struct Directory {
   ScratchDirectory scratch;
   PosixDisk disk;
 
-  CrashMarkers open() { return must(CrashMarkers::open(disk, scratch.path())); }
+  CrashMarkers open(std::uint32_t shards = 0) { return must(CrashMarkers::open(disk, scratch.path(), shards)); }
 };
 
 void enter(CrashMarker& marker, std::uint64_t batch) {
@@ -60,6 +60,19 @@ TEST_CASE_FIXTURE(Directory, "the crash marker file matches its golden file") {
   const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), file_bytes));
   const std::span<const std::byte> bytes(memory.get(), file_bytes);
   CHECK(dump(bytes) == golden("runtime/crash/golden/crash_markers.hex", bytes));
+}
+
+TEST_CASE_FIXTURE(Directory, "a file without loads keeps its markers and then stores the loads") {
+  using Loads = std::vector<std::uint64_t>;
+  enter(open().slots()[0], 5);
+  CHECK(CrashMarkers::read_shard_loads(disk, scratch.path(), 3) == Loads{0, 0, 0});
+  CrashMarkers live = open(3);
+  CHECK(live.executed_batch() == 4);
+  REQUIRE(live.detach(disk, scratch.path()));
+  live.shard_loads()[2].add(9);
+  live.save();
+  CHECK(CrashMarkers::read_shard_loads(disk, scratch.path(), 3) == Loads{0, 0, 9});
+  CHECK(open(3).shard_loads()[2].value() == 9);
 }
 
 TEST_CASE_FIXTURE(Directory, "a corrupt crash marker file is reset") {

@@ -128,6 +128,13 @@ constexpr std::size_t message_ring_bytes = 2U << 20;
 /// Startup allocations may use at most 1/memory_share of the memory limit.
 constexpr std::uint64_t memory_share = 2;
 
+Placement place_shards(const Application& application, const Execution::Options& options) {
+  if (options.executors == 1 || options.expected_loads.empty()) return Placement(options.executors);
+  std::vector<std::uint32_t> types;
+  for (const ActorType& type : application.actors()) types.push_back(type.id);
+  return Placement::balanced(options.executors, options.expected_loads, types);
+}
+
 std::string gib(std::uint64_t bytes) {
   return fmt::format("{:.1f} GiB", static_cast<double>(bytes) / static_cast<double>(1ULL << 30U));
 }
@@ -172,6 +179,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     : application_(application),
       genesis_(genesis),
       options_(options),
+      placement_(place_shards(application, options)),
       pool_({.buffers = options.buffers,
              .max_batch_bytes = options.max_batch_bytes,
              .executors = options.executors,
@@ -182,7 +190,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       due_(options.executors) {
   if (options.crash_file != nullptr) options.crash_file->watch(gate_);
   snapshots_.shards.resize(genesis.shards);
-  if (application.has_global_queries()) directory_.emplace(genesis, options.executors);
+  if (application.has_global_queries()) directory_.emplace(genesis, placement_);
   if (directory_ && options.executors > 1) rendezvous_.emplace(options.executors);
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
@@ -197,7 +205,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     parts.application = &application_;
     parts.genesis = genesis_;
     parts.index = i;
-    parts.executors = options.executors;
+    parts.placement = &placement_;
+    parts.shard_loads = options.shard_loads;
     parts.message_rings = message_rings_ ? &*message_rings_ : nullptr;
     for (std::uint32_t p = 0; p < options.perimeters; ++p) {
       parts.replies.push_back(&replies(i, p));

@@ -23,6 +23,7 @@
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
@@ -116,6 +117,9 @@ class Execution {
     std::uint64_t last_index = 0;  ///< Index of the last batch in the snapshot given to restore(), or 0.
     RouteFilter own_routes = {};   ///< The connections that get replies.
     bool sparse_buffers = false;   ///< Only the used part of each batch buffer takes memory. Disables huge pages.
+    /// The load of each shard, for Placement::balanced(). If it is empty, the executors get the shards in turn.
+    std::vector<std::uint64_t> expected_loads = {};
+    std::span<Counter> shard_loads = {};  ///< See Executor::Options.
   };
 
   /// Returns the memory that the constructor allocates for batches and rings.
@@ -142,11 +146,10 @@ class Execution {
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
   [[nodiscard]] RequestBans& request_bans() { return request_bans_; }
-  [[nodiscard]] const BlockedPrincipals& blocked() const {
-    return executors_[executor_of(0, options_.executors)]->blocked();
-  }
+  [[nodiscard]] const BlockedPrincipals& blocked() const { return executors_[placement_.executor_of(0)]->blocked(); }
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
+  [[nodiscard]] const Placement& placement() const { return placement_; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
@@ -183,7 +186,7 @@ class Execution {
   }
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const ShortAddress& actor) const {
-    return executor_of(shard_of(actor, genesis_.shards), options_.executors);
+    return placement_.executor_of(shard_of(actor, genesis_.shards));
   }
 
   /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.
@@ -204,6 +207,7 @@ class Execution {
   const Application& application_;
   Genesis genesis_;
   Options options_;
+  Placement placement_;
   BatchPool pool_;
   ReleaseGate gate_{pool_};
   CheckpointCollector collector_;

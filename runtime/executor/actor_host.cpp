@@ -82,7 +82,7 @@ void stage_trap_report(EffectStage& stage, const Delivery& delivery, TrapKind tr
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
-                     std::uint32_t executors, InvocationMonitor::Options monitor)
+                     const Placement& placement, InvocationMonitor::Options monitor)
     : application_(application),
       genesis_(genesis),
       environment_(genesis.hash_secret),
@@ -91,9 +91,9 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       context_(application, first_.arena, stage_, random_, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
       random_(genesis, context_.delivery_, monitor_.current(), stage_),
-      shards_(genesis, index, executors) {
+      shards_(genesis, index, placement) {
   if (!application.has_transactions()) return;
-  LOCKSTEP_ASSERT(executors == 1, "an application with transactions must run on one executor");
+  LOCKSTEP_ASSERT(placement.executors() == 1, "an application with transactions must run on one executor");
   while (frames_.size() < Transaction::max_depth)
     frames_.emplace_back(new Frame{{application, first_.arena, stage_, random_, *this},
                                    frames_.empty() ? &context_ : &frames_.back()->context});

@@ -27,6 +27,7 @@
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/log_sink.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_loader.hpp"
 #include "runtime/executor/actor_metrics.hpp"
@@ -65,8 +66,8 @@ class ActorHost final : private detail::Invoker {
     std::span<std::uint32_t> invocations = {};  ///< The number of invocations in the batch so far, by shard.
   };
 
-  /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
-  ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors,
+  /// Creates the shards assigned to executor `index` by `placement`. `application` must outlive this object.
+  ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, const Placement& placement,
             InvocationMonitor::Options monitor);
 
   /// Call before any other function.
@@ -181,6 +182,7 @@ class ActorHost final : private detail::Invoker {
   /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return shards_[number]; }
   [[nodiscard]] Shard& shard_of(const ShortAddress& address) { return shards_.of(address); }
+  [[nodiscard]] const ShardSet& shards() const { return shards_; }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_.owns(number); }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return shards_.owned(); }

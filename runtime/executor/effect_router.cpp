@@ -54,10 +54,11 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
     LOCKSTEP_ASSERT(ring->max_frame_bytes() >= sizeof(ReplyFrame) + genesis.message_bytes + sizeof(std::uint64_t),
                     "reply ring must fit the largest message");
   }
-  if (options_.executors == 1 || !options_.has_sends) return;
-  LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == options_.executors,
+  const std::uint32_t executors = options_.placement->executors();
+  if (executors == 1 || !options_.has_sends) return;
+  LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == executors,
                   "executors that exchange messages require message rings");
-  for (std::uint32_t index = 0; index < options_.executors; ++index) {
+  for (std::uint32_t index = 0; index < executors; ++index) {
     if (index == options_.index) continue;
     peers_.push_back({.inbound = &options_.message_rings->ring(index, options_.index),
                       .outbound = &options_.message_rings->ring(options_.index, index)});
@@ -245,7 +246,7 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
 
 /// Returns space for an Envelope to `shard`, or null if the ring to its executor is full.
 inline std::byte* EffectRouter::claim_message(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes) {
-  const std::uint32_t owner = peers_.empty() ? options_.index : executor_of(shard, options_.executors);
+  const std::uint32_t owner = peers_.empty() ? options_.index : options_.placement->executor_of(shard);
   if (owner == options_.index) return sending_->add(cause_seq, bytes);
   const std::span<std::byte> buffer = peers_[owner < options_.index ? owner : owner - 1].outbound->claim(bytes);
   return buffer.empty() ? nullptr : buffer.data();

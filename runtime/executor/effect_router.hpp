@@ -24,6 +24,7 @@
 #include "lockstep/detail/delivery.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/core/release_gate.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
@@ -37,7 +38,7 @@ class EffectRouter {
  public:
   struct Options {
     std::uint32_t index = 0;
-    std::uint32_t executors = 1;
+    const Placement* placement = &single_executor;
     bool has_sends = false;  ///< The application sends actor messages.
     MessageRings* message_rings = nullptr;
     std::vector<ByteRing*> replies = {};

@@ -198,9 +198,10 @@ TEST_CASE("replies wait for the other executors, unless they overflow the ring, 
     ReleaseGate gate(pool);
     SharedReplyStore reply_store(2, 4);
     ByteRing ring(2048);
+    const Placement placement(2);
     Executor executor({.application = &application<Replier>(),
                        .genesis = journal.genesis(),
-                       .executors = 2,
+                       .placement = &placement,
                        .reply_store = &reply_store,
                        .replies = {&ring},
                        .gate = &gate});

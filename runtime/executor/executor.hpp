@@ -13,7 +13,8 @@
 /// A handler's output is queued before the next handler runs. If an outgoing queue is full, step() drains the incoming
 /// queues before returning, so that two executors cannot deadlock.
 ///
-/// Results are independent of the number of executors (docs/reference/determinism.md, "Order"). Not thread-safe.
+/// Results are independent of the number of executors and of the Placement (docs/reference/determinism.md, "Order").
+/// Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -22,12 +23,14 @@
 #include <span>
 #include <vector>
 
+#include "base/metrics.hpp"
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
@@ -57,7 +60,7 @@ class Executor {
     const Application* application = nullptr;
     Genesis genesis = {};
     std::uint32_t index = 0;
-    std::uint32_t executors = 1;
+    const Placement* placement = &single_executor;  ///< Must not be null.
     SharedReplyStore* reply_store = nullptr;
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
@@ -67,6 +70,8 @@ class Executor {
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
     InvocationMonitor::Options monitor = {};
+    std::span<Counter> shard_loads =
+        {};  ///< Optional, by shard. digest_shards() adds the handlers since its last call.
   };
 
   explicit Executor(const Options& options);
@@ -106,10 +111,10 @@ class Executor {
   /// Returns the header of the latest batch that has begun.
   [[nodiscard]] const BatchHeader& batch() const { return batch_; }
   [[nodiscard]] const HistoryBreak& last_break() const { return last_break_; }
-  [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_ + host_.invoked_handlers(); }
+  [[nodiscard]] std::uint64_t handlers_run() const;
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
-  [[nodiscard]] std::uint64_t progress() const { return progress_ + handlers_run_ + router_.progress(); }
+  [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
   [[nodiscard]] const Options& options() const { return options_; }
   [[nodiscard]] ActorHost& host() { return host_; }
   [[nodiscard]] EffectRouter& router() { return router_; }
@@ -191,6 +196,11 @@ class Executor {
   [[nodiscard]] bool must_stop() {
     return (path == Path::general && is_paused_) || !router_.flush();
   }
+  /// Records the progress of a phase that must stop after some of its items. Returns false.
+  [[nodiscard]] bool suspend_phase() {
+    ++progress_;
+    return false;
+  }
   [[nodiscard]] ShardDigests digests_of(Shard& shard);
 
   Options options_;
@@ -236,7 +246,8 @@ class Executor {
   std::optional<TimerIndex::Entry> earliest_timer_;  // It was pending at the end of the previous batch.
   std::int64_t executed_ns_ = 0;
   std::uint64_t executed_seq_ = 0;
-  std::uint64_t handlers_run_ = 0;
+  std::uint64_t earlier_handlers_ = 0;  // Those that Shard::recent_handlers no longer counts.
+  std::uint64_t undecided_seq_ = 0;     // The last request that had to wait for its verdict.
   std::uint64_t progress_ = 0;
   HistoryBreak last_break_;
   std::unique_ptr<BlockedPrincipals> blocked_ = std::make_unique<BlockedPrincipals>();

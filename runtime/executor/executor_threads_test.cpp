@@ -26,7 +26,8 @@ std::size_t drain(ByteRing& ring) {
 
 struct Node {
   Node(const Application& application, std::uint32_t executors, const Genesis& genesis, std::size_t batches)
-      : reply_store(executors, static_cast<std::uint32_t>(batches)),
+      : placement(executors),
+        reply_store(executors, static_cast<std::uint32_t>(batches)),
         message_rings(executors, 2048, 0),
         collector(genesis.shards, executors, genesis_digest(genesis)) {
     for (std::uint32_t index = 0; index < executors; ++index) {
@@ -34,7 +35,7 @@ struct Node {
       hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &application,
                                                                    .genesis = genesis,
                                                                    .index = index,
-                                                                   .executors = executors,
+                                                                   .placement = &placement,
                                                                    .reply_store = &reply_store,
                                                                    .message_rings = &message_rings,
                                                                    .replies = {replies.back().get()},
@@ -67,6 +68,7 @@ struct Node {
     while (const auto checkpoint = collector.poll()) checkpoints.push_back(*checkpoint);
   }
 
+  Placement placement;
   SharedReplyStore reply_store;
   MessageRings message_rings;
   CheckpointCollector collector;

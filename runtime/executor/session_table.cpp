@@ -102,10 +102,10 @@ RequestAdmission duplicate_of(StoredReply& stored) {
 }  // namespace
 
 SessionTable::SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor,
-                           std::uint32_t executors)
+                           const Placement& placement)
     : genesis_(genesis),
       executor_(executor),
-      executors_(executors),
+      placement_(placement),
       store_(genesis, shared, executor),
       hash_(genesis.hash_secret),
       digests_(genesis.shards),
@@ -132,7 +132,7 @@ void SessionTable::audit() {
   std::uint64_t running = 0;
   std::size_t items = size();
   const auto count = [&](const StoredReply& stored) {
-    LOCKSTEP_ASSERT(executor_of(stored.shard, executors_) == executor_, "an executor must store only its own replies");
+    LOCKSTEP_ASSERT(placement_.executor_of(stored.shard) == executor_, "an executor must store only its own replies");
     digests[stored.shard] += stored.hash;
     running += stored.state == RequestState::running ? 1 : 0;
     ++items;
@@ -435,8 +435,9 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   const std::int64_t window_ns = std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
   next_expiry_ns_ = INT64_MAX;
   futile_expiry_ns_ = now_ns;
-  for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
+  for (std::uint32_t shard = 0; shard < genesis_.shards; ++shard) {
     Keys& queue = keys_[shard];
+    if (queue.empty()) continue;
     for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size()); left != 0; --left) {
       StoredReply& stored = *queue.front();
       if (now_ns <= stored.keyed.use.time_ns + window_ns) break;
@@ -683,7 +684,7 @@ void SessionTable::save(std::span<SavedTables> tables) {
   std::vector<const Session*> sorted;
   for (const auto& [number, session] : sessions_) sorted.push_back(&session);
   std::ranges::sort(sorted, {}, &Session::number);
-  if (executor_of(0, executors_) == executor_) {
+  if (placement_.executor_of(0) == executor_) {
     std::vector<std::byte>& image = tables[0].image;
     reinterpret_cast<TablesHeader*>(image.data())->sessions = static_cast<std::uint32_t>(size());
     for (const SavedSession* const session : sorted) {

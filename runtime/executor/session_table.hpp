@@ -40,6 +40,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/largest_holders.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/executor/reply_holdings.hpp"
 #include "runtime/executor/reply_store.hpp"
 #include "runtime/executor/shard_tables.hpp"
@@ -127,7 +128,7 @@ class SessionTable {
     std::uint64_t chunked_bytes = 0;    ///< Total size of those replies that are not inline.
   };
 
-  SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor, std::uint32_t executors);
+  SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor, const Placement& placement);
   SessionTable(const SessionTable&) = delete;
   SessionTable& operator=(const SessionTable&) = delete;
 
@@ -277,7 +278,7 @@ class SessionTable {
 
   Genesis genesis_;
   std::uint32_t executor_;
-  std::uint32_t executors_;
+  const Placement& placement_;
   ReplyStore store_;
   KeyedHash hash_;
   std::vector<std::uint64_t> digests_;  // Indexed by shard. Shard 0 includes the sessions.

@@ -66,8 +66,9 @@ struct Shard {
   }
 
   const std::uint32_t number;
-  bool is_watched = false;  ///< Maintained by ChangeWatch.
-  Digest effects;           ///< Running hash of the shard's output: replies, actor messages and failures.
+  bool is_watched = false;            ///< Maintained by ChangeWatch.
+  Digest effects;                     ///< Running hash of the shard's output: replies, actor messages and failures.
+  std::uint64_t recent_handlers = 0;  ///< Handlers since the shard was last hashed. It is not part of the state.
   ShardMemory memory;
   std::vector<std::byte> deferred;  ///< The Envelopes that the next batch delivers first.
 };
@@ -75,11 +76,11 @@ struct Shard {
 /// The shards of one executor.
 class ShardSet {
  public:
-  /// Creates the shards that executor_of() assigns to executor `index`.
-  ShardSet(const Genesis& genesis, std::uint32_t index, std::uint32_t executors)
+  /// Creates the shards that `placement` assigns to executor `index`.
+  ShardSet(const Genesis& genesis, std::uint32_t index, const Placement& placement)
       : count_(genesis.shards), shards_(genesis.shards) {
     for (std::uint32_t number = 0; number < count_; ++number) {
-      if (executor_of(number, executors) != index) continue;
+      if (placement.executor_of(number) != index) continue;
       shards_[number] = std::make_unique<Shard>(number, genesis);
       owned_.push_back(number);
     }
@@ -89,6 +90,8 @@ class ShardSet {
   [[nodiscard]] Shard& operator[](std::uint32_t number) const { return *shards_[number]; }
   [[nodiscard]] Shard& of(const ShortAddress& actor) const { return *shards_[shard_of(actor, count_)]; }
 
+  /// Returns the shard of `actor`, or null if it is not in this set.
+  [[nodiscard]] Shard* find(const ShortAddress& actor) const { return shards_[shard_of(actor, count_)].get(); }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the numbers of the shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }

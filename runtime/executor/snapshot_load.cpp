@@ -35,7 +35,7 @@ Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::un
   for (const auto& executor : executors) executor->host().derived().begin_bulk_load();
   std::span<const SnapshotArena> rest = snapshot.arenas();
   for (std::uint32_t shard = 0; shard < snapshot.header().shard_count; ++shard) {
-    ActorHost& host = executors[executor_of(shard, static_cast<std::uint32_t>(executors.size()))]->host();
+    ActorHost& host = executors[executors[0]->options().placement->executor_of(shard)]->host();
     const std::uint64_t count = snapshot.shards()[shard].arenas;
     if (auto loaded = load(host, shard, rest.front(), rest.subspan(1, count - 1)); !loaded) {
       if (!loaded.error().message.contains(snapshot.path())) loaded.error().message.insert(0, snapshot.path() + ": ");

@@ -21,7 +21,7 @@ const std::byte* ActorDirectory::open(const Address& actor) {
   if (reader_.is_open()) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
   ++turn_reads_;
   const std::uint32_t shard = shard_of(actor, shards_);
-  ShardMemory& memory = hosts_[executor_of(shard, static_cast<std::uint32_t>(hosts_.size()))]->shard(shard).memory;
+  ShardMemory& memory = hosts_[placement_.executor_of(shard)]->shard(shard).memory;
   const std::uint32_t index = memory.find(actor);
   return index == ShardMemory::none ? nullptr : reader_.open(memory, index);
 }

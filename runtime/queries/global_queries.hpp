@@ -15,6 +15,7 @@
 
 #include "lockstep/query.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/executor/actor_reader.hpp"
 
 namespace lockstep {
@@ -26,8 +27,11 @@ class ActorHost;
 /// No handler runs during a global query. Queries therefore run in short turns, between which batches execute.
 class ActorDirectory final : public detail::QuerySource {
  public:
-  ActorDirectory(const Genesis& genesis, std::uint32_t executors)
-      : shards_(genesis.shards), hosts_(executors), reader_(genesis.handler_write_bytes) {}
+  ActorDirectory(const Genesis& genesis, const Placement& placement)
+      : shards_(genesis.shards),
+        placement_(placement),
+        hosts_(placement.executors()),
+        reader_(genesis.handler_write_bytes) {}
   void add(std::uint32_t executor, ActorHost& host) { hosts_[executor] = &host; }
 
   void begin_turn() { turn_queries_ = turn_reads_ = 0; }
@@ -58,6 +62,7 @@ class ActorDirectory final : public detail::QuerySource {
 
  private:
   std::uint32_t shards_;
+  const Placement& placement_;
   std::vector<ActorHost*> hosts_;
   std::uint64_t turn_queries_ = 0;
   mutable std::uint64_t turn_reads_ = 0;  // Actors that the queries of this turn have opened or listed.

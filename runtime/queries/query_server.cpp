@@ -29,7 +29,7 @@ QueryServer::QueryServer(Executor& executor, const Options& options)
     if (ring_order_.size() > 1) std::ranges::rotate(ring_order_, ring_order_.begin() + 1);
   }
   // A limit per call keeps a flood of queries from starving batches. It is lower while other executors wait.
-  const int limit = is_global_turn && executor_.options().executors > 1 ? 8 : 256;
+  const int limit = is_global_turn && executor_.options().placement->executors() > 1 ? 8 : 256;
   int served = 0;
   for (ByteRing* ring : ring_order_) served += serve_ring(*ring, limit, may_run_global);
   executor_.router().release_replies();

@@ -204,7 +204,7 @@ Result<int> SnapshotAgent::take(std::int64_t now_ns) {
   if (stage_ == Stage::requested) cover_later_requests();
   int taken = 0;
   while (step_bytes_ < bytes_per_step && shard_ < options_.shards) {
-    ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
+    ByteRing& ring = execution_.capture_ring(execution_.placement().executor_of(shard_));
     const auto frame = ring.peek();
     if (frame.empty()) break;
     step_bytes_ += frame.size();

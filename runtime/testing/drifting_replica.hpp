@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Steps the production executors in a seeded random order, so that some run several batches ahead of others. Records
-/// the digests and the saved tables of every shard after every batch, and all frames for clients.
+/// Steps the production executors in a seeded random order, so that some run several batches ahead of others. Each
+/// shard has a random executor. Records the digests and the saved tables of every shard after every batch, and all
+/// frames for clients.
 
 #include <doctest/doctest.h>
 
@@ -51,15 +52,18 @@ class DriftingReplica final : private LogSink {
   DriftingReplica(const Application& application, const MemoryJournal& journal, const Options& options)
       : journal_(journal),
         random_(options.seed),
+        placement_(options.executors),
         store_(options.executors, max_lead),
         rings_(options.executors, 1024, journal.genesis().message_bytes),
         replies_(std::bit_ceil(4 * journal.genesis().message_bytes)),
         next_(options.executors) {
+    for (std::uint32_t shard = 0; shard < journal.genesis().shards; ++shard)
+      placement_.assign(shard, static_cast<std::uint32_t>(random_() % options.executors));
     for (std::uint32_t index = 0; index < options.executors; ++index) {
       executors_.push_back(std::make_unique<Executor>(Executor::Options{.application = &application,
                                                                         .genesis = journal.genesis(),
                                                                         .index = index,
-                                                                        .executors = options.executors,
+                                                                        .placement = &placement_,
                                                                         .reply_store = &store_,
                                                                         .message_rings = &rings_,
                                                                         .replies = {&replies_},
@@ -100,9 +104,7 @@ class DriftingReplica final : private LogSink {
   }
   void run() { run_until(journal_.size()); }
 
-  [[nodiscard]] Executor& owner_of(std::uint32_t shard) {
-    return *executors_[executor_of(shard, static_cast<std::uint32_t>(executors_.size()))];
-  }
+  [[nodiscard]] Executor& owner_of(std::uint32_t shard) { return *executors_[placement_.executor_of(shard)]; }
   [[nodiscard]] SavedTables tables_of(std::uint32_t shard) { return save_tables(owner_of(shard))[shard]; }
   /// Returns the state of each shard, by the position of the batch.
   [[nodiscard]] const std::map<std::size_t, std::vector<ShardState>>& states() const { return states_; }
@@ -157,6 +159,7 @@ class DriftingReplica final : private LogSink {
 
   const MemoryJournal& journal_;
   std::mt19937_64 random_;
+  Placement placement_;
   SharedReplyStore store_;
   MessageRings rings_;
   ByteRing replies_;

@@ -101,7 +101,7 @@ class SessionTableFixture {
 
   Genesis genesis_;
   SharedReplyStore shared_{1, 1};
-  SessionTable table_{genesis_, shared_, 0, 1};
+  SessionTable table_{genesis_, shared_, 0, single_executor};
   EffectStage stage_{genesis_};
   BatchHeader batch_;
 };

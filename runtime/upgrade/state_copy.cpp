@@ -90,7 +90,7 @@ Result<void> StateCopy::update(Execution& execution, const SnapshotHeader& heade
   for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i)));
   std::vector<ShardSource> sources;
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
-    const std::uint32_t executor = executor_of(number, execution.executors());
+    const std::uint32_t executor = execution.placement().executor_of(number);
     Shard& shard = execution.host(executor).shard(number);
     shard.memory.digest();
     const ShardMemory* const memory = &shard.memory;

@@ -299,6 +299,17 @@ void add_session_samples(const Sequencer& sequencer, std::vector<Sample>& all) {
       sequencer.evicted_sessions());
 }
 
+void add_executor_samples(Execution& execution, std::vector<Sample>& all) {
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const auto messages = static_cast<double>(execution.host(i).metrics().messages());
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_executor_messages_total",
+                   "Messages that an executor has delivered to its actors.",
+                   messages,
+                   {{"executor", std::to_string(i)}}});
+  }
+}
+
 void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
   const auto add = [&](const char* name, const char* help, const auto& bytes_of) {
     for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large}) {
@@ -430,6 +441,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   add_handler_samples(node.env.application, node.state, all);
   add_state_samples(node.env.application, node.state, all);
   add_session_samples(node.log.sequencer(), all);
+  add_executor_samples(node.state.execution(), all);
   add_stored_reply_samples(node.state, all);
   add_trap_samples(node.state.execution(), all);
   add_rejection_samples(node.perimeters, all);

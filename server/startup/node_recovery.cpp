@@ -22,6 +22,7 @@
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "server/startup/unfence.hpp"
 
 namespace lockstep {
@@ -369,11 +370,13 @@ Result<HashLogContent> hashes_up_to(Disk& disk, const std::string& directory, st
 Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, const Genesis& genesis,
                                                    StateMachine::ReplayPlan& plan) {
   auto skips = LOCKSTEP_TRY(read_skips(env.disk(), env.config.data, /*force_scan=*/false, plan.scanned_from_index));
+  auto loads = plan.start.shard_loads(CrashMarkers::read_shard_loads(env.disk(), env.config.data, genesis.shards));
   return plan.start.execution(env.application, genesis,
                               {.executors = env.layout.executors(),
                                .buffers = env.config.batch_buffers,
                                .max_batch_bytes = env.config.max_batch_bytes,
-                               .skips = std::move(skips.all)});
+                               .skips = std::move(skips.all),
+                               .expected_loads = std::move(loads)});
 }
 
 struct TrialResult {

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <bit>
 #include <cerrno>
+#include <numeric>
 #include <utility>
 
 #include "base/host_limits.hpp"
@@ -17,6 +18,28 @@
 #include "runtime/cluster/transport/build_id.hpp"
 
 namespace lockstep {
+namespace {
+
+/// Returns the load to expect of each shard, and makes the `stored` counters continue from it.
+std::vector<std::uint64_t> resume_shard_loads(std::span<Counter> stored, ReplayStart& start) {
+  std::vector<std::uint64_t> loads(stored.size());
+  std::ranges::transform(stored, loads.begin(), &Counter::value);
+  loads = start.shard_loads(std::move(loads));
+  for (std::size_t shard = 0; shard < loads.size(); ++shard) stored[shard].set(loads[shard]);
+  return loads;
+}
+
+void log_placement(const Placement& placement, std::span<const std::uint64_t> loads) {
+  std::vector<std::uint64_t> shares(placement.executors());
+  for (std::uint32_t shard = 0; shard < loads.size(); ++shard) shares[placement.executor_of(shard)] += loads[shard];
+  const std::uint64_t total = std::reduce(shares.begin(), shares.end());
+  if (shares.size() == 1 || total == 0) return;
+  log(LogLevel::info, "node",
+      "assigned the shards by load: the busiest of {} executors has {}% of the earlier handlers", shares.size(),
+      (100 * std::ranges::max(shares) + total / 2) / total);
+}
+
+}  // namespace
 
 HistorySettings history_settings(const NodeConfig& config) {
   return {.journal_bytes = config.journal_kept_bytes,
@@ -46,7 +69,10 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   auto options = LOCKSTEP_TRY(execution_options(plan));
   if (fence_) return open_fenced(plan.journal_end, options);
-  execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, std::move(options)));
+  options.shard_loads = crash_markers_->shard_loads();
+  options.expected_loads = resume_shard_loads(options.shard_loads, plan.start);
+  execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, options));
+  log_placement(execution_->placement(), options.expected_loads);
   const std::uint32_t recorders = env_.is_member() && config_.evidence_bytes != 0 ? execution_->executors() : 0;
   for (std::uint32_t i = 0; i < recorders; ++i)
     recorders_.emplace_back(execution_->host(i), config_.evidence_bytes / recorders, plan.start.position.index);
@@ -77,7 +103,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
 }
 
 Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
-  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(env_.disk(), config_.data)));
+  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(env_.disk(), config_.data, genesis_.shards)));
   crash_markers_->truncate(plan.journal_end.index);
   for (const InvocationInfo& each : crash_markers_->interrupted())
     log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash{}",

@@ -16,11 +16,25 @@
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep::testing {
+namespace {
+
+/// Gives the next start a random placement of its shards.
+void randomize_shard_loads(MemoryDisk& disk, std::uint32_t shards, std::uint64_t seed) {
+  const auto file = disk.map_shared(std::string("/node/") + CrashMarkers::file_name,
+                                    CrashMarkers::loads_offset + shards * sizeof(std::uint64_t));
+  if (!file) return;
+  std::mt19937_64 random(seed);
+  const std::span loads(reinterpret_cast<std::uint64_t*>(file->get() + CrashMarkers::loads_offset), shards);
+  for (std::uint64_t& load : loads) load = random() % 4 == 0 ? 0 : random();
+}
+
+}  // namespace
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
                                    EngineFaults faults, std::uint64_t snapshot_every_bytes,
@@ -477,6 +491,8 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
     return std::make_shared<SimulatedRelease>(std::bind_front(&SimulatedMembers::migrate, this, member));
   };
   if (before_start_) before_start_(config);
+  // The copy of the generator keeps the faults of a seed independent of the placements.
+  randomize_shard_loads(it.disk, config.genesis.shards, std::mt19937_64(random_)() + total_starts_);
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
   for (;;) {
     if (before_poll_) before_poll_(member);

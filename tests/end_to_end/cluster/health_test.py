@@ -135,7 +135,7 @@ def test_stalled_follower_ends_its_subscriptions(new_cluster):
 
 def saved_batch(cluster, member):
     """Returns the last batch that all executors have completed, as recorded in the member's file `crashmarkers`."""
-    markers = Path(cluster.data(member), "crashmarkers").read_bytes()[128:]
+    markers = Path(cluster.data(member), "crashmarkers").read_bytes()[128:8320]
     return min(batch for (batch,) in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
 
 

@@ -16,6 +16,7 @@
 /// Results are independent of the number of executors and of the Placement (docs/reference/determinism.md, "Order").
 /// Not thread-safe.
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -141,6 +142,11 @@ class Executor {
     checkpoint
   };
 
+  struct SelectedRecord {
+    const RecordHeader* header = nullptr;
+    Shard* shard = nullptr;  ///< Null unless the record is a request to a shard of this executor.
+  };
+
   void begin(const BatchView& batch);
   [[nodiscard]] bool read_bans(const BatchView& batch);
   void begin_quiet(const BatchView& batch);
@@ -149,7 +155,7 @@ class Executor {
   template <Path path>
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_records();
   template <Path path>
-  [[nodiscard]] bool accept_request(const RecordHeader& header);
+  [[nodiscard]] bool accept_request(const RecordHeader& header, Shard& shard);
   template <Path path>
   void run_request(const RecordHeader& header, Shard& shard, StoredReply* stored);
   template <Path path>
@@ -159,7 +165,9 @@ class Executor {
   [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
   void finish_after_jump();
   [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
-  void prefetch_records();
+  template <bool has_peers>
+  [[nodiscard, gnu::noinline]] bool select_records();
+  SessionTable::Session* acknowledge(const RecordHeader& header);
   void prefetch_messages();
   [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
                                                             InvocationKind kind);
@@ -223,7 +231,10 @@ class Executor {
   Delivery message_;
   std::uint8_t message_key_units_ = 0;  // Not 0 if message_ holds a string key.
   std::optional<Delivery> timer_;
-  const std::byte* prefetched_ = nullptr;  // The records before this address have been prefetched.
+  const SelectedRecord* next_selected_ = nullptr;  // The part of selected_ that has not run. It precedes next_record_.
+  const SelectedRecord* selected_end_ = nullptr;
+  bool selects_records_ = false;
+  bool prefetches_records_ = false;
   bool prefetches_messages_ = false;
   std::vector<std::uint32_t> invocations_ = std::vector<std::uint32_t>(options_.genesis.shards);  // So far, by shard.
   std::uint32_t batch_round_ = 0;
@@ -251,6 +262,7 @@ class Executor {
   std::uint64_t progress_ = 0;
   HistoryBreak last_break_;
   std::unique_ptr<BlockedPrincipals> blocked_ = std::make_unique<BlockedPrincipals>();
+  std::array<SelectedRecord, 4 * Prefetcher::window> selected_;
 };
 
 }  // namespace lockstep

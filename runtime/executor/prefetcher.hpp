@@ -36,8 +36,11 @@ class Prefetcher {
   /// Adds a message, unless another executor owns `target`.
   void add(const ShortAddress& target, std::uint32_t message_type, const std::byte* payload) {
     const std::uint32_t shard = shard_of(target, shards_);
-    if (!host_.owns(shard)) return;
-    const ShardMemory& memory = host_.shard(shard).memory;
+    if (host_.owns(shard)) add(host_.shard(shard).memory, target, message_type, payload);
+  }
+  /// Adds a message to an actor of the shard that has `memory`.
+  void add(const ShardMemory& memory, const ShortAddress& target, std::uint32_t message_type,
+           const std::byte* payload) {
     messages_[count_++] = {&memory, &memory.prefetch_bucket(target), target.key, target.type, message_type, payload};
   }
   /// Starts loading the data of the added messages, and forgets them.

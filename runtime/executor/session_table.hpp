@@ -156,7 +156,8 @@ class SessionTable {
     for (const auto& [number, session] : sessions_) visit(session);
   }
 
-  /// Drops the replies that a request of `session` acknowledges. Every executor calls this for every such request.
+  /// Drops the replies that a request of `session` acknowledges. Every executor calls this for every such request,
+  /// unless the next record makes that redundant.
   void acknowledge(Session& session, const RecordHeader& record) {
     session.last_activity_ns = record.timestamp_ns;
     if (record.request <= record.ack_distance || record.request - record.ack_distance <= session.ack_below) return;

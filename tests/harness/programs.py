@@ -14,6 +14,7 @@ bank, kv, matching_engine, outbox, tpcc = (
 )
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
 accounts = f"{build}/examples/accounts/accounts"
+ledger_example = f"{build}/examples/ledger/ledger"
 venue = f"{build}/examples/venue/venue"
 hosted = [f"{build}/tests/programs/hosted/hosted-{release}" for release in (1, 2)]
 game = f"{build}/examples/game/game"

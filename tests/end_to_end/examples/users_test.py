@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from node import run, timeout_s
-from programs import accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets
+from programs import accounts, bank, ledger_example, matching_engine, outbox, regions, tpcc, venue, wallets
 from raw_session import RawSession, frame, request
 from support import serve
 from tokens import Issuer, first_user, require_signed_tokens
@@ -36,7 +36,7 @@ class Example:
 
 
 @pytest.mark.parametrize(
-    "program", [accounts, outbox, regions, tpcc, venue, wallets], ids=lambda path: path.split("/")[-1]
+    "program", [accounts, ledger_example, outbox, regions, tpcc, venue, wallets], ids=lambda path: path.split("/")[-1]
 )
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     example, document = Example(program), json.loads(run(program, "openapi"))
@@ -45,6 +45,8 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     creator = {accounts: "Ledger/0/Post", outbox: "Payments/0/Pay", regions: "Branch/0/Deposit"}.get(program)
     if creator:
         assert example.status(None, "/v1/" + creator, **{"cents" if program == regions else "amount": 1}) == 200
+    if program == ledger_example:
+        assert example.status(None, "/v1/Ledger/0/Open", accounts=[]) == 200
     if program == venue:
         assert example.status(None, "/v1/Book/0/CancelAll", account="a") == 200
 

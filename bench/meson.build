@@ -2,6 +2,7 @@
 if not get_option('unit_only')
   test('bench', python, args: [pytest, '-p', 'no:cacheprovider', files('support/report_test.py')], suite: 'source')
   subdir('large')
+  subdir('ledger')
 endif
 
 subdir('instructions')

@@ -36,19 +36,26 @@ WORKLOADS = {
         "a transfer by a call to another group: both executors, with the relay's queries",
     ),
     "top-ten": ("top-ten", "replay", "a query that reads the first ten of a million actors in an index"),
-    "leader": (None, "served_cluster leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
-    "follower": (None, "served_cluster follower 1024", "its follower"),
-    "leader-lone": (None, "served_cluster leader 1", "a leader with one request in flight"),
+    "leader": (None, "served_cluster leader 1024 bank", "a leader that serves the bank, with 1,024 in flight"),
+    "follower": (None, "served_cluster follower 1024 bank", "its follower"),
+    "leader-lone": (None, "served_cluster leader 1 bank", "a leader with one request in flight"),
     "sequencer": (
         None,
-        "served_cluster sequencer 1024",
+        "served_cluster sequencer 1024 bank",
         "the first thread of a leader with dedicated threads, for requests from a second perimeter",
     ),
     "shared-memory": (
         None,
-        "served_cluster shared-memory 1",
+        "served_cluster shared-memory 1 bank",
         "a lone deposit with durability none, from the poll that finds it to its reply",
     ),
+    "wallets-leader": (
+        None,
+        "served_cluster leader 1024 wallets",
+        "a leader that serves payments among 100,000 actors, with 1,024 in flight",
+    ),
+    "wallets-follower": (None, "served_cluster follower 1024 wallets", "its follower"),
+    "ledger": (None, "served_cluster leader 1 ledger", "one transfer on a leader, in lone requests of 1,024 transfers"),
     "tpcc": (None, "served_tpcc", "the standard mix of TPC-C with two warehouses on one node, with 512 in flight"),
 }
 
@@ -69,7 +76,7 @@ COMPONENTS = {
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
     "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|venue|firm|wallets)::|detail::handle"
-    r"|Hosted",
+    r"|Hosted|Lookahead|^ledger::",
     "dispatch": r"Executor|Actor(Host|Metrics|Step)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"
     r"|InvocationMonitor",
 }
@@ -85,6 +92,8 @@ LIMITS = [
     ("refused-call", 1.3, "call"),
     ("hosted", 3_100, None),
     ("top-ten", 50_000, None),
+    ("wallets-follower", 2_600, None),
+    ("ledger", 3_000, None),
     ("tpcc", 32_000, None),
 ]
 SKIPPED = 77  # The exit status of a check that had nothing to compare with.

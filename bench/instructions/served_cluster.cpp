@@ -21,10 +21,19 @@
 namespace lockstep::bench {
 namespace {
 
-/// A client that sends the bank's requests in a closed loop.
+ServedWorkload workload_named(std::string_view name) {
+  if (name == "wallets") return payment_workload();
+  if (name == "ledger") return ledger_workload();
+  if (name != "bank") fatal(fmt::format("unknown application '{}'; use bank, wallets or ledger", name));
+  const CountedWorkload bank = bank_workload();
+  return {bank.application, bank.request};
+}
+
+/// A client that sends a workload's requests in a closed loop.
 class Load : public SimulatedClient {
  public:
-  explicit Load(std::string_view workload) : workload_name_(workload) {}
+  explicit Load(const ServedWorkload& workload, std::string_view name = "")
+      : workload_(workload), workload_name_(name) {}
 
   [[nodiscard]] const Application& application() const { return workload_.application; }
 
@@ -39,9 +48,9 @@ class Load : public SimulatedClient {
   }
 
  private:
-  const CountedWorkload workload_ = bank_workload();
+  ServedWorkload workload_;
   std::string_view workload_name_;
-  MessageBuilder builder_{4096};
+  MessageBuilder builder_{4096 * workload_.batch};
 };
 
 /// Three members with default settings. For Role::sequencer, they have two perimeters and two executors on threads of
@@ -50,7 +59,7 @@ class Cluster {
  public:
   enum class Role { leader, follower, sequencer };
 
-  explicit Cluster(Role role) : role_(role) {
+  Cluster(Role role, const ServedWorkload& workload) : role_(role), load_(workload) {
     fabric_.set_delay_us(1);
     for (std::uint32_t i = 0; i < 3; ++i) {
       NodeConfig config;
@@ -105,7 +114,7 @@ class Cluster {
   }
 
   Role role_;
-  Load load_{""};
+  Load load_;
   ManualClock clock_{start_ns};
   testing::PeerFabric fabric_{clock_, 1};
   std::deque<testing::SimulatedNode> nodes_;
@@ -118,7 +127,8 @@ class Cluster {
 /// from the one that finds a request until its reply is in the ring.
 class SharedMemoryNode {
  public:
-  SharedMemoryNode() : node_(load_.application(), nullptr, config(), MemoryDisk(), clock_, nullptr) {
+  explicit SharedMemoryNode(const ServedWorkload& workload)
+      : load_(workload, "deposits"), node_(load_.application(), nullptr, config(), MemoryDisk(), clock_, nullptr) {
     if (!node_.rejection().empty()) fatal(node_.rejection());
     if (::socketpair(AF_UNIX, SOCK_STREAM, 0, sockets_) != 0) fatal("cannot create a pair of sockets");
     // The node asks for the socket to wake the client, directly after it has put a reply in the ring.
@@ -163,7 +173,7 @@ class SharedMemoryNode {
     return config;
   }
 
-  Load load_{"deposits"};
+  Load load_;
   ManualClock clock_{start_ns};
   testing::SimulatedNode node_;
   std::optional<IpcChannel> channel_;
@@ -173,16 +183,16 @@ class SharedMemoryNode {
   bool is_collecting_ = false;
 };
 
-void count(auto&& nodes, std::uint64_t in_flight) {
-  const std::uint64_t requests = std::min<std::uint64_t>(2048 * in_flight, 32'768);
-  nodes.serve(300'000, 1024);
+void count(auto&& nodes, const ServedWorkload& workload, std::uint64_t in_flight) {
+  const std::uint64_t requests = std::min<std::uint64_t>(2048 * in_flight, 32'768 / workload.batch);
+  nodes.serve(workload.setup_requests + 300'000 / workload.batch, 1024 / workload.batch);
   CALLGRIND_START_INSTRUMENTATION;
   nodes.serve(requests / 8, in_flight);
   nodes.start_counting();
   nodes.serve(requests, in_flight);
   CALLGRIND_DUMP_STATS;
   CALLGRIND_STOP_INSTRUMENTATION;
-  fmt::print("{}\n", requests);
+  fmt::print("{}\n", requests * workload.batch);
 }
 
 }  // namespace
@@ -190,18 +200,20 @@ void count(auto&& nodes, std::uint64_t in_flight) {
 
 int main(int argc, char** argv) {
   using namespace lockstep::bench;
-  const std::string_view what = argc == 3 ? argv[1] : "";
-  const std::uint64_t in_flight = argc == 3 ? lockstep::parse_decimal<std::uint64_t>(argv[2]).value_or(0) : 0;
-  const char* const usage = "usage: served_cluster (leader | follower | sequencer | shared-memory) IN_FLIGHT";
+  const std::string_view what = argc == 4 ? argv[1] : "";
+  const std::uint64_t in_flight = argc == 4 ? lockstep::parse_decimal<std::uint64_t>(argv[2]).value_or(0) : 0;
+  const char* const usage =
+      "usage: served_cluster (leader | follower | sequencer | shared-memory) IN_FLIGHT APPLICATION";
   if (in_flight == 0) fatal(usage);
+  const ServedWorkload workload = workload_named(argv[3]);
   if (what == "leader") {
-    count(Cluster(Cluster::Role::leader), in_flight);
+    count(Cluster(Cluster::Role::leader, workload), workload, in_flight);
   } else if (what == "follower") {
-    count(Cluster(Cluster::Role::follower), in_flight);
+    count(Cluster(Cluster::Role::follower, workload), workload, in_flight);
   } else if (what == "sequencer") {
-    count(Cluster(Cluster::Role::sequencer), in_flight);
+    count(Cluster(Cluster::Role::sequencer, workload), workload, in_flight);
   } else if (what == "shared-memory") {
-    count(SharedMemoryNode(), in_flight);
+    count(SharedMemoryNode(workload), workload, in_flight);
   } else {
     fatal(usage);
   }

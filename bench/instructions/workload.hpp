@@ -40,6 +40,17 @@ inline constexpr std::uint64_t trailing_requests = 8'000;
 [[nodiscard]] CountedWorkload remote_call_workload();
 [[nodiscard]] CountedWorkload top_ten_workload();
 
+/// The requests that one client sends to a cluster. The count is per operation, such as a transfer.
+struct ServedWorkload {
+  const Application& application;
+  void (*request)(std::uint64_t index, LoadCommand& command);  ///< Must depend only on `index`.
+  std::uint64_t setup_requests = 0;                            ///< The first requests, which create the accounts.
+  std::uint64_t batch = 1;  ///< Operations in each later request. A power of two up to 1,024.
+};
+
+[[nodiscard]] ServedWorkload payment_workload();
+[[nodiscard]] ServedWorkload ledger_workload();
+
 /// Returns output number `index` of the SplitMix64 generator.
 [[nodiscard]] constexpr std::uint64_t random_at(std::uint64_t index) {
   std::uint64_t bits = (index + 1) * 0x9E3779B97F4A7C15U;

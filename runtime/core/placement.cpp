@@ -22,7 +22,7 @@ std::vector<std::uint32_t> heaviest_shards_first(std::span<const std::uint64_t> 
 }  // namespace
 
 Placement Placement::balanced(std::uint32_t executors, std::span<const std::uint64_t> loads,
-                              std::span<const std::uint32_t> actor_types) {
+                              std::span<const ShortAddress> likely_actors) {
   LOCKSTEP_ASSERT(executors != 0 && !loads.empty() && loads.size() <= shards_limit,
                   "a placement requires an executor and a valid number of shards");
   Placement placement(executors);
@@ -33,39 +33,37 @@ Placement Placement::balanced(std::uint32_t executors, std::span<const std::uint
     *least += loads[shard];
     placement.assign(shard, static_cast<std::uint32_t>(least - totals.begin()));
   }
-  placement.spread_idle(loads, actor_types);
+  placement.spread_idle(loads, likely_actors);
   return placement;
 }
 
-void Placement::spread_idle(std::span<const std::uint64_t> loads, std::span<const std::uint32_t> actor_types) {
-  constexpr std::uint64_t likely_keys = 16;
+void Placement::spread_idle(std::span<const std::uint64_t> loads, std::span<const ShortAddress> likely_actors) {
   const auto shards = static_cast<std::uint32_t>(loads.size());
-  std::vector<std::vector<std::size_t>> likely_types(shards);  // The type index of each likely actor, by shard.
+  std::vector<std::vector<std::uint32_t>> likely_types(shards);  // The type of each likely actor, by shard.
   std::vector<std::uint64_t> likely_counts(shards);
-  for (std::size_t type = 0; type < actor_types.size(); ++type) {
-    for (std::uint64_t key = 0; key < likely_keys; ++key) {
-      const std::uint32_t shard = shard_of({actor_types[type], 0, key}, shards);
-      likely_types[shard].push_back(type);
-      ++likely_counts[shard];
-    }
+  for (const ShortAddress& actor : likely_actors) {
+    const std::uint32_t shard = shard_of(actor, shards);
+    likely_types[shard].push_back(actor.type);
+    ++likely_counts[shard];
   }
 
   struct Share {
-    std::vector<std::size_t> actors;  // The likely actors, by type index.
+    std::vector<std::uint32_t> likely_types;
     std::uint32_t idle_shards = 0;
     std::uint64_t load = 0;
   };
-  std::vector<Share> shares(executors_, {std::vector<std::size_t>(actor_types.size())});
+  std::vector<Share> shares(executors_);
   for (std::uint32_t shard = 0; shard < shards; ++shard) shares[executor_of(shard)].load += loads[shard];
   const auto quota = static_cast<std::uint32_t>((std::ranges::count(loads, 0U) + executors_ - 1) / executors_);
   for (const std::uint32_t shard : heaviest_shards_first(likely_counts)) {
     if (loads[shard] != 0) continue;
     const auto best = std::ranges::min_element(shares, {}, [&](const Share& share) {
-      std::size_t actors_of_same_type = 0;
-      for (const std::size_t type : likely_types[shard]) actors_of_same_type += share.actors[type];
+      std::ptrdiff_t actors_of_same_type = 0;
+      for (const std::uint32_t type : likely_types[shard])
+        actors_of_same_type += std::ranges::count(share.likely_types, type);
       return std::tuple(share.idle_shards == quota, actors_of_same_type, share.idle_shards, share.load);
     });
-    for (const std::size_t type : likely_types[shard]) ++best->actors[type];
+    for (const std::uint32_t type : likely_types[shard]) best->likely_types.push_back(type);
     ++best->idle_shards;
     assign(shard, static_cast<std::uint32_t>(best - shares.begin()));
   }

@@ -42,17 +42,17 @@ class Placement {
   /// at most 4/3 of the optimum (Graham, "Bounds on Multiprocessing Timing Anomalies", 1969). `loads` has one element
   /// for each shard, in any unit.
   ///
-  /// The shards without load are divided by count. A program with few actors usually numbers them from 0, so that
-  /// division separates the keys 0 to 15 of each of `actor_types` where it can.
+  /// The shards without load are divided by count. Where it can, that division separates the `likely_actors` of
+  /// each type, which may become busy.
   [[nodiscard]] static Placement balanced(std::uint32_t executors, std::span<const std::uint64_t> loads,
-                                          std::span<const std::uint32_t> actor_types);
+                                          std::span<const ShortAddress> likely_actors);
 
   void assign(std::uint32_t shard, std::uint32_t executor) { owners_[shard] = static_cast<std::uint16_t>(executor); }
   [[nodiscard]] std::uint32_t executor_of(std::uint32_t shard) const { return owners_[shard]; }
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
 
  private:
-  void spread_idle(std::span<const std::uint64_t> loads, std::span<const std::uint32_t> actor_types);
+  void spread_idle(std::span<const std::uint64_t> loads, std::span<const ShortAddress> likely_actors);
 
   std::uint32_t executors_ = 1;
   std::array<std::uint16_t, shards_limit> owners_{};

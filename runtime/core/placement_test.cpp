@@ -23,9 +23,9 @@ TEST_CASE("equally busy shards and idle shards are both divided evenly") {
     Loads loads(64);
     std::fill_n(loads.begin(), 16, 1000);
     std::ranges::shuffle(loads, std::mt19937(seed));
-    const std::uint32_t types[] = {seed, ~seed};
+    const ShortAddress likely[] = {{seed, 0, 0}, {seed, 0, 1}};
     for (const std::uint32_t executors : {1U, 2U, 4U, 8U}) {
-      const Placement placement = Placement::balanced(executors, loads, types);
+      const Placement placement = Placement::balanced(executors, loads, likely);
       CHECK(busiest(placement, loads) == 16'000 / executors);
       CHECK(busiest(placement, Loads(64, 1)) == 64 / executors);
     }
@@ -37,13 +37,15 @@ TEST_CASE("the busiest shard gets an executor of its own") {
   for (const std::uint32_t executors : {2U, 9U}) CHECK(busiest(Placement::balanced(executors, loads, {}), loads) == 6);
 }
 
-TEST_CASE("without loads, the first 16 actors of a type are divided evenly") {
+TEST_CASE("without loads, the likely actors of a type are divided evenly") {
   for (std::uint32_t type = 0; type < 2000; type += 100) {
     CAPTURE(type);
     Loads actors(64);
-    for (std::uint64_t key = 0; key < 16; ++key) ++actors[shard_of({type, 0, key}, 64)];
+    std::vector<ShortAddress> likely;
+    for (std::uint64_t key = 0; key < 16; ++key) likely.push_back({type, 0, key});
+    for (const ShortAddress& actor : likely) ++actors[shard_of(actor, 64)];
     for (const std::uint32_t executors : {2U, 4U})
-      CHECK(busiest(Placement::balanced(executors, Loads(64), {&type, 1}), actors) == 16 / executors);
+      CHECK(busiest(Placement::balanced(executors, Loads(64), likely), actors) == 16 / executors);
   }
 }
 

@@ -130,9 +130,14 @@ constexpr std::uint64_t memory_share = 2;
 
 Placement place_shards(const Application& application, const Execution::Options& options) {
   if (options.executors == 1 || options.expected_loads.empty()) return Placement(options.executors);
-  std::vector<std::uint32_t> types;
-  for (const ActorType& type : application.actors()) types.push_back(type.id);
-  return Placement::balanced(options.executors, options.expected_loads, types);
+  // A program with few actors of a type usually gives them the first valid keys.
+  constexpr std::uint64_t likely_keys = 16;
+  std::vector<ShortAddress> likely_actors;
+  for (const ActorType& type : application.actors()) {
+    for (std::uint64_t i = 0; i < likely_keys && type.keys.contains(type.keys.first + i); ++i)
+      likely_actors.push_back({type.id, 0, type.keys.first + i});
+  }
+  return Placement::balanced(options.executors, options.expected_loads, likely_actors);
 }
 
 std::string gib(std::uint64_t bytes) {

@@ -167,13 +167,15 @@ std::uint64_t count_queries(const CountedWorkload& workload, QueryRunner& runner
   return workload.counted_requests;
 }
 
-/// Replays the journal with one executor on this thread, and returns the number of counted requests.
-std::uint64_t replay_counted(const CountedWorkload& workload, const std::string& directory, bool with_evidence) {
+/// Replays the journal on this thread, and returns the number of counted requests.
+std::uint64_t replay_counted(const CountedWorkload& workload, const std::string& directory, bool with_evidence,
+                             std::uint32_t executors) {
   PosixDisk disk;
   const std::optional<Genesis> genesis = or_exit(read_genesis(disk, directory));
   if (!genesis) fatal(fmt::format("{}: the journal is empty", directory));
   JournalReader reader = or_exit(JournalReader::open(disk, directory));
-  Execution execution(workload.application, *genesis, {.executors = 1});
+  Execution execution(workload.application, *genesis,
+                      {.executors = executors, .expected_loads = std::vector<std::uint64_t>(genesis->shards)});
   std::optional<EvidenceRecorder> evidence;
   if (with_evidence) evidence.emplace(execution.host(0), 64U << 20U, 0);
 
@@ -241,8 +243,11 @@ int main(int argc, char** argv) {
   } else if (argc == 4 && command == "write") {
     write_journal(workload_named(argv[2]), argv[3]);
   } else if (argc == 4 && (command == "replay" || command == "replay-with-evidence")) {
-    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], command != "replay"));
+    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], command != "replay", 1));
+  } else if (argc == 4 && command == "replay-on-four") {
+    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], false, 4));
   } else {
-    fatal("usage: fixed_journal platform | (write | replay | replay-with-evidence) WORKLOAD DIRECTORY");
+    fatal(
+        "usage: fixed_journal platform | (write | replay | replay-with-evidence | replay-on-four) WORKLOAD DIRECTORY");
   }
 }

@@ -22,6 +22,7 @@ import tempfile
 WORKLOADS = {
     "bank": ("bank", "replay", "the requests of `bank bench`, from 16 sessions with 64 in flight"),
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
+    "bank-four": ("bank", "replay-on-four", "the requests of `bank bench` on four executors, in total"),
     "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
     "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
     "hosted": ("hosted", "replay", "an order for a hosted book with 10,000 resting orders, with its saves"),

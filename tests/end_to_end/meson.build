@@ -85,6 +85,7 @@ end_to_end = {
   'storage/releases': [ledgers, lockstep],
   'storage/restore': [bank, matching_engine, lockstep, poison, ledgers, ledger_client],
   'storage/rollback': [ledger_variant, lockstep],
+  'storage/placement': [echo],
   'storage/restart': [kv, lockstep, poison],
   'storage/snapshot': [kv, lockstep],
   'tools/bisect': [cards, bank, market],

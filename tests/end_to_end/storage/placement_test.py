@@ -44,6 +44,11 @@ def saved_loads(data):
     return struct.unpack(f"<{shards}Q", Path(data, "crashmarkers").read_bytes()[loads_offset:])
 
 
+def has_equal_loads(data):
+    busy = saved_loads(data)[::4]
+    return min(busy) == max(busy) > 0
+
+
 @pytest.mark.parametrize("end", ["stop", "kill", "kill after a snapshot", "stop without loads"])
 def test_restart_balances_equally_busy_actors(work, idle_checkpoints, end):
     data = work + "/data"
@@ -59,7 +64,7 @@ def test_restart_balances_equally_busy_actors(work, idle_checkpoints, end):
                 node.stop()
             else:
                 wait_idle_checkpoint(node)
-                node.wait("equal loads are saved", lambda: len(set(saved_loads(data)[::4])) == 1 <= saved_loads(data)[0])
+                node.wait("equal loads are saved", lambda: has_equal_loads(data))
         if end == "stop without loads":  # As in the data of version 0.4.0.
             with open(data + "/crashmarkers", "r+b") as file:
                 file.truncate(loads_offset)

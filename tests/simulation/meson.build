@@ -7,16 +7,17 @@ sim_dep = declare_dependency(link_with: sim_lib, dependencies: sim_deps)
 sanitized = get_option('b_sanitize') != 'none'
 
 # Each NAME_test.cpp is a separate Meson test, so that they run in parallel.
-simulations = ['blocking_simulation', 'kv_simulation', 'session_simulation']
-simulation_sources = sim_tests + files('crash_campaign.cpp')
+short_simulations = ['backup_simulation', 'blocking_simulation', 'cluster_snapshots', 'crash_simulation', 'fenced_members',
+  'live_query_simulation', 'member_health', 'membership_simulation', 'redis_reads', 'session_simulation', 'stream_simulation']
+long_simulations = ['cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation', 'link_simulation',
+  'shadow_simulation', 'upgrade_simulation']
+short_sources = sim_tests + files('crash_campaign.cpp')
+long_sources = []
 wraps = []
-simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'combined_simulation',
-  'crash_simulation', 'fenced_members', 'link_simulation', 'live_query_simulation', 'member_health',
-  'membership_simulation', 'redis_reads', 'shadow_simulation', 'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
-  simulations += 'cluster_mutants'
-  simulation_sources += files('node_bugs.cpp')
+  long_simulations += 'cluster_mutants'
+  long_sources += files('node_bugs.cpp')
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.
   foreach name, symbol : {
     'begin_serving': '_ZN8lockstep9CrashFile13begin_servingEb',
@@ -33,17 +34,22 @@ if not sanitized
       link_args: '-Wl,--wrap=' + symbol)
   endforeach
 endif
-foreach name : simulations
-  simulation_sources += files(name + '_test.cpp')
+foreach name : short_simulations
+  short_sources += files(name + '_test.cpp')
 endforeach
-simulation_test = executable('simulation_test', simulation_sources,
-  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, lazy_fill_dep, tool_pch_dep],
-  override_options: tool_code)
+foreach name : long_simulations
+  long_sources += files(name + '_test.cpp')
+endforeach
 
-long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation',
-  'link_simulation', 'shadow_simulation', 'upgrade_simulation']
-test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
-foreach name : simulations
+# simulation_test has every case. The short ones are also a program of their own, so that only campaigns compile the rest.
+simulation_deps = [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, doctest_dep, lazy_fill_dep, tool_pch_dep]
+short_simulation_test = executable('short_simulation_test', short_sources, dependencies: simulation_deps,
+  override_options: tool_code)
+simulation_test = executable('simulation_test', long_sources, dependencies: [simulation_deps, wraps],
+  objects: short_simulation_test.extract_all_objects(recursive: false), override_options: tool_code)
+
+test('sim', short_simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
+foreach name : short_simulations + long_simulations
   env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
   if sanitized and name in ['cluster_simulation', 'combined_simulation', 'link_simulation',
@@ -53,8 +59,9 @@ foreach name : simulations
   if sanitized and name == 'combined_simulation'
     env += 'LOCKSTEP_SECONDS=300'
   endif
-  test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,
-    suite: name in long_simulations ? 'campaign' : 'simulation')
+  is_long = name in long_simulations
+  test(name, is_long ? simulation_test : short_simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600,
+    env: env, suite: is_long ? 'campaign' : 'simulation')
 endforeach
 # The suite `simulation` runs only the first seeds of these.
 foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44}

@@ -34,7 +34,7 @@ subdir('fuzz')
 unit_programs = {
   # The code that a serving node runs. .ci/run repeats these tests under the sanitizers.
   'node': [[base_tests, actors_tests, journal_tests, consensus_tests, protocols_tests, server_tests, hostile_tests,
-      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, hostile_peer_dep, lazy_fill_dep]],
+      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, lazy_fill_dep]],
   'tools': [[clients_tests, replay_tests, backup_tests, test_kit_tests, tools_tests, bank_tests, matching_engine_tests],
     [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep, lazy_fill_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
@@ -46,7 +46,7 @@ unit_programs = {
 }
 foreach name, parts : unit_programs
   set_variable(name + '_test', executable(name + '_test', parts[0],
-    dependencies: [parts[1], fakes_dep, doctest_dep, tool_pch_dep], override_options: tool_code + ['unity_size=75']))
+    dependencies: [parts[1], fakes_dep, doctest_dep, tool_pch_dep], override_options: tool_code + ['unity_size=80']))
 endforeach
 
 # Each test is a program, a suite, and the source files whose cases it runs.

@@ -17,9 +17,9 @@ enum class Port { native, resp };
 
 /// The node under attack, reused for all fuzz inputs. It also serves one well-behaved client per protocol. Its size and
 /// connection limits are small so that inputs often reach them.
-class Victim {
+class ClientVictim {
  public:
-  Victim() : fixture_(options()) {
+  ClientVictim() : fixture_(options()) {
     listen_for_resp(fixture_.perimeter);
     native_ = fixture_.connect_client();
     resp_ = fixture_.network.connect(1);
@@ -86,8 +86,8 @@ class Victim {
   std::uint64_t requests_ = 0;
 };
 
-Victim& victim() {
-  static const auto the_victim = std::make_unique<Victim>();
+ClientVictim& client_victim() {
+  static const auto the_victim = std::make_unique<ClientVictim>();
   return *the_victim;
 }
 
@@ -145,7 +145,7 @@ void drive_native(std::span<const std::uint8_t> input) {
       deposit_frame(3, 2);
   std::string bytes = (input[0] & 1U) != 0 ? hello_frame() : std::string();
   bytes += (input[0] & 2U) != 0 ? patched(valid, input.subspan(1)) : text_of(input.subspan(1));
-  victim().attack(Port::native, bytes, chunk_of(input[0]));
+  client_victim().attack(Port::native, bytes, chunk_of(input[0]));
 }
 
 void drive_resp(std::span<const std::uint8_t> input) {
@@ -153,8 +153,8 @@ void drive_resp(std::span<const std::uint8_t> input) {
   static const std::string valid =
       "*3\r\n$7\r\nDEPOSIT\r\n$1\r\n1\r\n$2\r\n10\r\nECHO \"a\\x41\" \r\n*2\r\n$3\r\nBIG\r\n$3\r\n300\r\nPING\r\n";
   const auto rest = input.subspan(1);
-  victim().attack(Port::resp, (input[0] & 2U) != 0 ? patched(valid, rest) : std::string(text_of(rest)),
-                  chunk_of(input[0]));
+  client_victim().attack(Port::resp, (input[0] & 2U) != 0 ? patched(valid, rest) : std::string(text_of(rest)),
+                         chunk_of(input[0]));
 }
 
 void drive_verify(std::span<const std::uint8_t> input) {

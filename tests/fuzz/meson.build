@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # Harnesses that feed arbitrary bytes to the client and peer ports and check the invariants.
-hostile_lib = static_library('hostile', 'hostile.cpp', dependencies: [protocols_dep, fakes_dep, pch_dep])
+# They are cold code, except under the sanitizers, where cold code is not optimised at all.
+hostile_is_cold = get_option('b_sanitize') == 'none'
+hostile_lib = static_library('hostile', 'hostile.cpp', 'hostile_peer.cpp', override_options: hostile_is_cold ? cold_code : [],
+  dependencies: [protocols_dep, fakes_dep, hostile_is_cold ? cold_pch_dep : pch_dep])
 hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [protocols_dep, fakes_dep])
-hostile_peer_lib = static_library('hostile_peer', 'hostile_peer.cpp', dependencies: [runtime_dep, pch_dep])
-hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: [runtime_dep, fakes_dep])
 
 # Runs the harnesses on inputs from fixed seeds, without libFuzzer.
 hostile_tests = files('hostile_test.cpp', 'hostile_peer_test.cpp')
@@ -14,7 +15,7 @@ if get_option('fuzz')
     'resp': hostile_dep,
     'verify': hostile_dep,
     'state': actors_dep,
-    'peer': hostile_peer_dep,
+    'peer': hostile_dep,
     'json': [protocols_dep, drawing_dep],
     'http': [protocols_dep, drawing_dep, fakes_dep],
     'websocket': [protocols_dep, drawing_dep, fakes_dep],

@@ -6,7 +6,8 @@ foreach release : ['1', '2', '3']
   ledgers += executable('ledger-' + release, 'ledger.cpp', cpp_args: '-DLEDGER_RELEASE=' + release,
     dependencies: [ledger_dep, tools_dep, cold_pch_dep], override_options: cold_code)
 endforeach
-ledger_client = executable('ledger_client', 'ledger_client.cpp', dependencies: [ledger_dep, clients_dep, actors_dep, pch_dep])
+ledger_client = executable('ledger_client', 'ledger_client.cpp', dependencies: [ledger_dep, clients_dep, actors_dep, cold_pch_dep],
+  override_options: cold_code)
 profiler = shared_module('profiler', 'profiler.cpp', override_options: ['b_sanitize=none', 'b_coverage=false'])
 ledger_variant = executable('ledger_variant', 'ledger_variant.cpp', dependencies: [ledger_dep, tools_dep, cold_pch_dep],
   override_options: cold_code)

@@ -475,6 +475,11 @@ class MapTree {
   }
   template <bool is_contiguous>
   [[nodiscard, gnu::noinline]] Place locate(Key key) const {
+    // Such keys are usually IDs that start with a time, so a new one follows all others.
+    if constexpr (is_one_of<K, Int128, UInt128>) {
+      const MapLeaf& last = leaf_at(last_);
+      if (Traits::less(key_of(last.refs[last.count - 1]), key)) return {.index = last.count, .leaf = &last};
+    }
     MapLeaf& leaf = descend<is_contiguous>(key);
     for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
       const auto index = static_cast<std::uint32_t>(__builtin_ctzll(matches));

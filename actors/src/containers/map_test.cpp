@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <map>
 #include <random>
 #include <string>
@@ -222,6 +223,22 @@ TEST_SUITE("map") {
     }
     CHECK(allocated_bytes(fixture) == start);
   }
+}
+
+TEST_CASE("a Map orders 128-bit keys that arrive before, at and after its last key") {
+  StandaloneArena memory;
+  Map<UInt128, std::uint64_t> map;
+  std::map<UInt128, std::uint64_t> model;
+  std::mt19937_64 random(1);
+  for (std::uint64_t step = 0; step != 5000; ++step) {
+    const UInt128 key = UInt128{step + random() % 8} << 60U;
+    if (random() % 4 == 0) {
+      REQUIRE(map.erase(key) == model.erase(key));
+    } else {
+      REQUIRE(map.insert(key, step) == model.emplace(key, step).second);
+    }
+  }
+  CHECK(std::equal(map.cbegin(), map.cend(), model.begin(), model.end()));
 }
 
 }  // namespace lockstep::map_test

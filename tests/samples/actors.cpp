@@ -250,7 +250,10 @@ struct Warehouse {
       // The message has a vector `lines`, and each line names an item.
       lockstep::Prefetch<&Warehouse::stock, &Order::lines, &Line::item>>;
 
-  void on(const Order&, lockstep::Context&) {}
+  void on(const Order& m, lockstep::Context&) {
+    if (m.lines() == nullptr) return;
+    for (const Line* line : lockstep::prefetched(*m.lines(), stock, &Line::item)) stock.erase(line->item());
+  }
   void on(const Cancel&, lockstep::Context&) {}
 };
 

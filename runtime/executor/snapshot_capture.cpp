@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <new>
 #include <utility>
 
 #include "lockstep/detail/actor_header.hpp"
@@ -106,7 +107,7 @@ int SnapshotCapture::put_frames(const Executor& executor, std::int64_t now_ns) {
   std::size_t frames = 0;
   sent_bytes_ = 0;
   const std::size_t pages = polls * options_.pages_per_poll;
-  while (sent_bytes_ < pages * page_bytes && frames < 4 * pages && advance()) ++frames;
+  while (sent_bytes_ < pages * page_bytes && frames < polls * options_.frames_per_poll && advance()) ++frames;
   ring_.publish();
   return static_cast<int>(frames);
 }
@@ -126,7 +127,6 @@ bool SnapshotCapture::advance() {
                   .effects = parts_.front().effects},
                  Step::arena);
     case Step::arena:
-      return put_arena();
     case Step::pages:
       return put_pages();
     case Step::end:
@@ -143,20 +143,6 @@ bool SnapshotCapture::put(const CaptureFrame& frame, Step next) {
   return true;
 }
 
-bool SnapshotCapture::put_arena() {
-  if (const std::size_t bytes = parts_.front().unsent_tables.size(); bytes != 0)
-    return put({.kind = CaptureFrame::Kind::arena, .image_bytes = bytes, .effects = {}}, Step::pages);
-  const FrozenMemory& memory = parts_.front().memory;
-  ActorHeader owner;
-  std::memcpy(static_cast<void*>(&owner), memory.peek().data() + sizeof(ArenaHeader), sizeof owner);
-  return put({.kind = CaptureFrame::Kind::arena,
-              .actor_type = owner.type,
-              .key = owner.key,
-              .image_bytes = memory.left_bytes(),
-              .effects = {}},
-             Step::pages);
-}
-
 bool SnapshotCapture::put_pages() {
   FrozenMemory& memory = parts_.front().memory;
   std::span<const std::byte>& tables = parts_.front().unsent_tables;
@@ -164,16 +150,26 @@ bool SnapshotCapture::put_pages() {
   const std::uint64_t bytes = std::min<std::uint64_t>(left, pages_per_frame * page_bytes);
   const std::span<std::byte> buffer = ring_.claim(sizeof(CaptureFrame) + bytes);
   if (buffer.empty()) return false;
-  const CaptureFrame frame{.kind = CaptureFrame::Kind::pages, .effects = {}};
-  std::memcpy(buffer.data(), &frame, sizeof frame);
+  const auto kind = step_ == Step::arena ? CaptureFrame::Kind::arena : CaptureFrame::Kind::pages;
+  CaptureFrame& frame = *::new (buffer.data()) CaptureFrame{.kind = kind, .image_bytes = left, .effects = {}};
+  std::byte* const pages = buffer.data() + sizeof frame;
   if (tables.empty()) {
-    for (std::uint64_t done = 0; done < bytes; done += page_bytes, memory.pop())
-      std::ranges::copy(memory.peek(), buffer.data() + sizeof frame + done);
+    for (std::uint64_t done = 0; done < bytes; done += page_bytes) {
+      const std::span<const std::byte> page = memory.peek();
+      std::memcpy(pages + done, page.data(), page.size());
+      memory.pop();
+    }
+    if (step_ == Step::arena) {
+      const auto& owner = *reinterpret_cast<const ActorHeader*>(pages + sizeof(ArenaHeader));
+      frame.actor_type = owner.type;
+      frame.key = owner.key;
+    }
   } else {
-    std::ranges::copy(tables.first(bytes), buffer.data() + sizeof frame);
+    std::memcpy(pages, tables.data(), bytes);
     tables = tables.subspan(bytes);
   }
   sent_bytes_ += bytes;
+  step_ = Step::pages;
   if (bytes != left) return true;
   step_ = memory.done() ? Step::shard : Step::arena;
   if (memory.done()) parts_.pop_front();

@@ -42,10 +42,10 @@ struct CaptureFrame {
   /// For Kind::arena, the type of the actor that owns the arena. 0 means the shard's tables, which come first.
   std::uint32_t actor_type = 0;
   std::uint64_t key = 0;          ///< Batch index for Kind::begin, shard id for Kind::shard, actor key for Kind::arena.
-  std::uint64_t image_bytes = 0;  ///< Used size of the arena. Set only for Kind::arena.
+  std::uint64_t image_bytes = 0;  ///< For Kind::arena, the used size of the arena.
   std::uint64_t tables_digest = 0;  ///< Set only for Kind::shard.
   Digest effects;                   ///< Hash of the shard's effects. Set only for Kind::shard.
-  // For Kind::pages, pages fill the rest of the frame. Only the last page of an arena may be short.
+  // For Kind::arena and Kind::pages, pages fill the rest of the frame. Only the last page of an arena may be short.
 };
 static_assert(sizeof(CaptureFrame) == 48);
 
@@ -58,8 +58,9 @@ class SnapshotCapture {
     std::uint64_t quota_bytes = 64U << 20U;
     bool quota_grows = false;            ///< If true, the quota is at least a quarter of the executor's state size.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
-    /// After a short poll, capture() sends at most this many pages of data, or 4 * pages_per_poll frames.
+    /// After a short poll, capture() sends at most this many pages of data, in at most this many frames.
     std::size_t pages_per_poll = 64;
+    std::size_t frames_per_poll = 1024;
   };
 
   SnapshotCapture(SnapshotControl& control, const Options& options);
@@ -109,7 +110,6 @@ class SnapshotCapture {
   int put_frames(const Executor& executor, std::int64_t now_ns);
   [[nodiscard]] bool advance();
   [[nodiscard]] bool put(const CaptureFrame& frame, Step next);
-  [[nodiscard]] bool put_arena();
   [[nodiscard]] bool put_pages();
   void stop_capture();
 

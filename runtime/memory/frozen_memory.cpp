@@ -3,12 +3,18 @@
 
 #include <algorithm>
 #include <cstring>
+#include <memory>
 
 namespace lockstep {
 
 FrozenMemory::FrozenMemory(ShardMemory& memory, CopyPool& pool)
     : memory_(memory), pool_(pool), arena_count_(memory.arena_count()) {
   memory.observe(this);
+}
+
+FrozenMemory::~FrozenMemory() {
+  memory_.observe(nullptr);
+  for (std::uint32_t unread = rank(); unread != arena_count_; ++unread) remove_changed(unread);
 }
 
 /// Returns the number that arena `index` had when the snapshot began, or no_rank if the arena is newer or already read.
@@ -24,17 +30,18 @@ const std::byte* FrozenMemory::memory_of(std::uint32_t arena_rank) const {
   return memory_.image(renumbered == index_by_rank_.end() ? arena_rank : renumbered->second).data();
 }
 
-/// Returns the current bytes of an arena, limited to the size that it had when the snapshot began.
+/// Returns the copy of a small arena. Otherwise returns its current bytes, limited to the size that it had when the
+/// snapshot began.
 std::span<const std::byte> FrozenMemory::image_of(std::uint32_t arena_rank) const {
+  if (ChangedArena* const arena = changed(arena_rank))
+    return {arena->is_whole() ? arena->whole() : memory_of(arena_rank), arena->image_bytes};
   const std::byte* const memory = memory_of(arena_rank);
-  if (PageId{arena_rank, 0} < next_) return {memory, image_bytes_};
-  const auto changed = changed_.find(arena_rank);
-  return changed == changed_.end() ? image_at(memory) : std::span(memory, changed->second.image_bytes);
+  return PageId{arena_rank, 0} < next_ ? std::span(memory, image_bytes_) : image_at(memory);
 }
 
 FrozenMemory::SavedLine* FrozenMemory::lines_of_next_page() const {
-  const auto changed = changed_.find(rank());
-  return changed == changed_.end() ? nullptr : changed->second.pages[next_.second].lines;
+  const ChangedArena* const arena = changed(rank());
+  return arena == nullptr || arena->is_whole() ? nullptr : arena->pages[next_.second].lines;
 }
 
 std::span<const std::byte> FrozenMemory::peek() const {
@@ -54,10 +61,43 @@ void FrozenMemory::pop() {
     pool_.used_bytes -= sizeof(SavedLine);
   }
   if (++next_.second < page_count(image_bytes_)) return;
-  pool_.used_bytes -= changed_.erase(rank()) * arena_overhead_bytes;
-  removed_.erase(rank());
-  index_by_rank_.erase(rank());
+  remove_changed(rank());
+  if (!removed_.empty()) removed_.erase(rank());
+  if (!index_by_rank_.empty()) index_by_rank_.erase(rank());
   next_ = {rank() + 1, 0};
+  constexpr std::uint32_t lookahead = 4;
+  if (arena_count_ - rank() > lookahead) prefetch(rank() + lookahead);
+}
+
+/// Starts to load the beginning of an arena, because consecutive arenas are far apart on the heap.
+void FrozenMemory::prefetch(std::uint32_t arena_rank) const {
+  const ChangedArena* const arena = changed(arena_rank);
+  const std::byte* const first = arena != nullptr ? reinterpret_cast<const std::byte*>(arena) : memory_of(arena_rank);
+  for (std::size_t at = 0; at < 256; at += 64) __builtin_prefetch(first + at);
+}
+
+FrozenMemory::ChangedArena& FrozenMemory::add_changed(std::uint32_t arena_rank, std::span<const std::byte> image) {
+  const std::size_t bytes = ChangedArena::size_for(image.size());
+  ChangedArena& added = *::new (pool_.memory.allocate(bytes)) ChangedArena{image.size()};
+  pool_.used_bytes += bytes;
+  if (added.is_whole()) {
+    std::memcpy(added.whole(), image.data(), image.size());
+  } else {
+    added.pages.reserve(page_count(image.size()));
+  }
+  changed_.reserve(arena_count_);
+  changed_[arena_rank] = &added;
+  return added;
+}
+
+void FrozenMemory::remove_changed(std::uint32_t arena_rank) {
+  ChangedArena* const arena = changed(arena_rank);
+  if (arena == nullptr) return;
+  const std::size_t bytes = ChangedArena::size_for(arena->image_bytes);
+  changed_[arena_rank] = nullptr;
+  std::destroy_at(arena);
+  pool_.memory.deallocate(arena, bytes);
+  pool_.used_bytes -= bytes;
 }
 
 void FrozenMemory::before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) {
@@ -67,14 +107,10 @@ void FrozenMemory::before_change(std::uint32_t index, std::uint64_t begin, std::
   if (arena_rank == rank()) begin = std::max(begin, next_.second * page_bytes);
   end = std::min<std::uint64_t>(end, image.size());
   if (begin >= end) return;
-  ChangedArena& changed = changed_[arena_rank];
-  if (changed.image_bytes == 0) {
-    changed.image_bytes = image.size();
-    changed.pages.reserve(page_count(image.size()));
-    pool_.used_bytes += arena_overhead_bytes;
-  }
+  const ChangedArena& arena = changed(arena_rank) != nullptr ? *changed(arena_rank) : add_changed(arena_rank, image);
+  if (arena.is_whole()) return;
   for (std::uint64_t at = begin - begin % line_bytes; at < end; at += line_bytes)
-    save_line(changed.pages[at / page_bytes], at % page_bytes / line_bytes, image.subspan(at));
+    save_line(arena.pages[at / page_bytes], at % page_bytes / line_bytes, image.subspan(at));
 }
 
 /// Saves a line unless it has been saved before. `rest` is the arena from that line on.

@@ -6,8 +6,8 @@
 ///
 /// This is copy-on-write: if a page is about to change and has not been read yet, the affected lines of 64 bytes are
 /// copied first. Small writes are often spread over all pages of a table, so copies of whole pages would soon equal the
-/// table in size. If an arena is deleted before it has been read, this object takes over its buffer. Unchanged arenas
-/// need no bookkeeping.
+/// table in size. A small arena is copied whole, while its handler has it in the cache. If an arena is deleted before
+/// it has been read, this object takes over its buffer.
 ///
 /// Deleting an arena changes the number of another. In this class, `index` is an arena's current number and `rank` is
 /// its number at the checkpoint. Executor thread only.
@@ -36,7 +36,7 @@ class FrozenMemory final : private MemoryObserver {
   /// Starts a copy-on-write view of the current contents of `memory`, whose hashes must be up to date (call digest()
   /// first). Copies are allocated from `pool`. Both arguments must outlive this object.
   FrozenMemory(ShardMemory& memory, CopyPool& pool);
-  ~FrozenMemory() { memory_.observe(nullptr); }
+  ~FrozenMemory();
   FrozenMemory(const FrozenMemory&) = delete;
   FrozenMemory& operator=(const FrozenMemory&) = delete;
 
@@ -55,7 +55,7 @@ class FrozenMemory final : private MemoryObserver {
   using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Arena index when the snapshot began, and page number.
   static constexpr std::uint32_t no_rank = UINT32_MAX;
   static constexpr std::uint64_t line_bytes = page_bytes / 64;
-  static constexpr std::uint64_t arena_overhead_bytes = 128;  // For one element of changed_.
+  static constexpr std::uint64_t max_whole_bytes = 512;
 
   /// The old contents of one line of a page.
   struct SavedLine {
@@ -67,14 +67,27 @@ class FrozenMemory final : private MemoryObserver {
     std::uint64_t numbers;  ///< Bit i is set if line i is saved.
     SavedLine* lines;
   };
+  /// If is_whole(), the old image follows this struct, and `pages` is unused.
   struct ChangedArena {
     std::uint64_t image_bytes = 0;  ///< When the snapshot began.
-    GrowingArray<ChangedPage> pages;
+    GrowingArray<ChangedPage> pages = {};
+
+    [[nodiscard]] bool is_whole() const { return image_bytes <= max_whole_bytes; }
+    [[nodiscard]] std::byte* whole() { return reinterpret_cast<std::byte*>(this + 1); }
+    [[nodiscard]] static std::size_t size_for(std::uint64_t bytes) {
+      return sizeof(ChangedArena) + (bytes <= max_whole_bytes ? bytes : 0);
+    }
   };
 
   void before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) override;
   void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) override;
 
+  [[nodiscard]] ChangedArena* changed(std::uint32_t arena_rank) const {
+    return changed_.data() != nullptr ? changed_[arena_rank] : nullptr;
+  }
+  ChangedArena& add_changed(std::uint32_t arena_rank, std::span<const std::byte> image);
+  void remove_changed(std::uint32_t arena_rank);
+  void prefetch(std::uint32_t arena_rank) const;
   void save_line(ChangedPage& page, std::uint64_t number, std::span<const std::byte> rest);
   [[nodiscard]] SavedLine* lines_of_next_page() const;
   [[nodiscard]] std::uint32_t unread_rank(std::uint32_t index) const;
@@ -86,7 +99,7 @@ class FrozenMemory final : private MemoryObserver {
   std::uint32_t arena_count_;
   PageId next_;
   std::uint64_t image_bytes_ = 0;  // Size of the arena that is being read. Valid once its first page has been read.
-  std::pmr::map<std::uint32_t, ChangedArena> changed_{&pool_.memory};   // By rank.
+  GrowingArray<ChangedArena*> changed_;                                 // By rank. Empty until the first change.
   std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // Deleted arenas that are still unread.
   // Deleting an arena renumbers another one. These two maps translate between a renumbered arena's current number
   // (index) and the number that it had when the snapshot began (rank).

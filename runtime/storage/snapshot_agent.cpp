@@ -251,7 +251,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       break;
     case CaptureFrame::Kind::arena:
       writer_->begin_arena(frame.actor_type, frame.key, frame.image_bytes);
-      break;
+      [[fallthrough]];
     case CaptureFrame::Kind::pages:
       LOCKSTEP_TRY(writer_->add_pages(bytes.subspan(sizeof frame)));
       control_.written_bytes.fetch_add(bytes.size() - sizeof frame, std::memory_order_relaxed);

@@ -32,6 +32,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <span>
 #include <vector>
 
@@ -89,6 +90,36 @@ inline constexpr auto nh_keys = [] {
 /// Returns the sum of the terms of `bytes`, which start at byte `offset` of a page and end inside it. `offset` is a
 /// multiple of 16. An incomplete last unit is padded with zeros.
 [[nodiscard]] HashSum page_sum(std::span<const std::byte> bytes, std::size_t offset = 0);
+/// Returns the change of page_sum() if `old` is replaced by the bytes at `now`. Its size is a positive multiple of 16.
+/// Only the units that differ are hashed.
+[[nodiscard, gnu::always_inline]] inline HashSum page_sum_change(std::span<const std::byte> old, const std::byte* now,
+                                                                 std::size_t offset) {
+  const std::byte* const keys = nh_key_bytes() + offset;
+#ifdef __x86_64__
+  // For six units of which two differ, g++ 12 needs 105 instructions, and this code 75.
+  Digest change;
+  std::size_t at = old.size();
+  asm("1: mov -16(%[now],%[at]), %%rax; mov -8(%[now],%[at]), %%rdx\n"
+      "   cmp -16(%[old],%[at]), %%rax; jne 2f; cmp -8(%[old],%[at]), %%rdx; je 3f\n"
+      "2: add -16(%[keys],%[at]), %%rax; add -8(%[keys],%[at]), %%rdx\n"
+      "   mul %%rdx; add %%rax, %[low]; adc %%rdx, %[high]\n"
+      "   mov -16(%[old],%[at]), %%rax; mov -8(%[old],%[at]), %%rdx\n"
+      "   add -16(%[keys],%[at]), %%rax; add -8(%[keys],%[at]), %%rdx\n"
+      "   mul %%rdx; sub %%rax, %[low]; sbb %%rdx, %[high]\n"
+      "3: sub $16, %[at]; jnz 1b"
+      : [low] "+&r"(change.low), [high] "+&r"(change.high), [at] "+&r"(at)
+      : [old] "r"(old.data()), [now] "r"(now), [keys] "r"(keys)
+      : "rax", "rdx", "cc", "memory");
+  return HashSum{change.high} << 64U | change.low;
+#else
+  HashSum change = 0;
+  for (std::size_t at = 0; at != old.size(); at += 16) {
+    if (std::memcmp(&old[at], now + at, 16) != 0)
+      change += nh_product(now + at, keys + at) - nh_product(&old[at], keys + at);
+  }
+  return change;
+#endif
+}
 /// Returns the weighted sum of the pages of `image`.
 [[nodiscard]] HashSum image_sum(std::span<const std::byte> image);
 

@@ -75,14 +75,16 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     // A save has no ID in its batch. It follows the record of its handler.
     if (record.info.id >= replayed.before || (is_save && !later_.empty())) {
       later_.push_back(&record);
-    } else if (record.flags != 0) {
+      continue;
+    }
+    for (const EvidencePart& part : record.parts())
+      if (part.is_page_hash()) page_hashes_[part.offset()] = part.hash();
+    if (record.flags != 0) {
       // The actor stopped or was compacted, or this record lacks some of the handler's writes. Discard the earlier
       // records, because applying them could put back bytes that this handler has since overwritten.
       earlier.clear();
     } else {
       earlier.push_back(&record);
-      for (const EvidencePart& part : record.parts())
-        if (part.kind() == EvidencePart::Kind::page_hash) page_hashes_[part.offset()] = part.hash();
     }
   }
   for (const EvidenceRecord* record : earlier) load_new_bytes(*record);

@@ -175,7 +175,8 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   }
   if (is_observed) observer_->after(TrapKind::none, stage_.staged());
   metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
-  commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
+  commit<path>(first_, shard, stage_.timers(),
+               [this](bool is_hashed) { recorder_->commit(monitor_.current(), first_.arena, stage_, is_hashed); });
   const bool has_more_to_apply = stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
                                  (path == Path::general && delivery.role == MessageRole::retry);
   if (has_more_to_apply) [[unlikely]]
@@ -247,13 +248,16 @@ inline void ActorHost::call_handler(ActorStep& step, Transaction& context, const
   if (observer_ != nullptr) observer_->started();
 }
 
-/// Commits a step that has set `timers`. If there is an evidence recorder, `record()` must make it commit the arena.
+/// Commits a step that has set `timers`. If there is an evidence recorder, `record(is_hashed)` must make it commit the
+/// arena.
 template <Path path>
-inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& record) {
+inline void ActorHost::commit(ActorStep& step, Shard& shard, const auto& timers, const auto& record) {
   const bool has_used_allocator = step.arena.has_used_allocator();
   step.commit<path == Path::general>([&] {
-    if (recorder_ == nullptr) return step.arena.commit();
-    record();
+    shard.memory.commit(step.arena, [&](bool is_hashed) {
+      if (recorder_ == nullptr) return step.arena.commit();
+      record(is_hashed);
+    });
   });
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->settled(step.actor, TrapKind::none, timers);
@@ -305,6 +309,8 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (observer_ != nullptr) observer_->after(trap, stage_.staged());
   random_.end_transaction();
   undo(first_, trap);
+  // The evidence must have the hash of each actor that it names. The next checkpoint records that of an open arena.
+  if (recorder_ != nullptr) shard.memory.open(first_.arena.index(), first_.actor.type->first_block_bytes());
   if (stage_.has_invoked()) roll_back_participants(trap);
   remove_if_new(first_, shard);
 }
@@ -485,6 +491,7 @@ void ActorHost::remove_stopped() {
 void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& change) {
   LOCKSTEP_ASSERT(first_.is_closed(), "the executor must change an actor only between handlers");
   const ActorType& type = *application_.actor(shard.memory.short_owner_of(index).type);
+  shard.memory.open(index, type.first_block_bytes());
   first_.attach(shard, index, type, type.first_block_bytes());
   const ArenaHeader before = first_.arena.header();
   {
@@ -621,8 +628,8 @@ inline void ActorHost::identify_invoked(Frame& frame, const Shard& shard) {
 }
 
 /// Tells the observer and the evidence recorder about a handler that is about to run.
-[[gnu::noinline]] void ActorHost::observe_invoked(Frame& frame, const Shard& shard, const Actor& actor,
-                                                  const Handler& handler, bool is_first) {
+[[gnu::noinline, gnu::flatten]] void ActorHost::observe_invoked(Frame& frame, const Shard& shard, const Actor& actor,
+                                                                const Handler& handler, bool is_first) {
   identify_invoked(frame, shard);
   if (is_first) frame.participant->info = frame.info;
   if (observer_ != nullptr) observer_->before({actor, handler, frame.delivery, frame.info, is_first});
@@ -694,10 +701,10 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
     if (has_created_) each->shard->memory.reattach(each->arena);
     if (each->shard->is_watched) has_participant_output_ = true;
     if (!each->actor.type->indexes.empty()) derived_.update_indexes(each->actor);
-    commit<Path::general>(*each, each->timers, [&] {
+    commit<Path::general>(*each, *each->shard, each->timers, [&](bool is_hashed) {
       // The undo log of the first actor may be in the recorder's memory.
       LOCKSTEP_ASSERT(first_.is_closed(), "the first actor of a transaction must commit first");
-      recorder_->commit(*each);
+      recorder_->commit(*each, is_hashed);
     });
   }
   if (has_participant_output_) apply_participant_output(cause);

@@ -233,7 +233,7 @@ class ActorHost final : private detail::Invoker {
                     const Application::Dispatch& dispatch);
   void start_actor(const Actor& actor, Transaction& context);
   template <Path path>
-  void commit(ActorStep& step, const auto& timers, const auto& record);
+  void commit(ActorStep& step, Shard& shard, const auto& timers, const auto& record);
   void undo(ActorStep& step, TrapKind trap);
   void note_committed(const ActorStep& step, bool has_events, std::span<const StagedTimer> timers);
 

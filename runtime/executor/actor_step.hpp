@@ -35,7 +35,7 @@ class ActorStep {
 
   /// Selects the actor that has arena `index` of `shard`, and tells the shard that the actor may change.
   void attach(Shard& shard, std::uint32_t index, const ActorType& type, std::uint32_t first_block_bytes) {
-    shard.memory.open(index, first_block_bytes);
+    shard.memory.prepare_step(index, first_block_bytes);
     shard.memory.attach(arena, index);
     actor.type = &type;
   }
@@ -56,7 +56,7 @@ class ActorStep {
     phase_ = Phase::returned;
     arena.finish_handler();
   }
-  /// Ends the step. `commit_arena()` must commit the arena.
+  /// Ends the step. `commit_arena()` must commit the arena through ShardMemory::commit().
   template <bool is_checked>
   void commit(const auto& commit_arena) {
     LOCKSTEP_ASSERT(!is_checked || has_returned(), "all handlers of an actor must return before it commits");

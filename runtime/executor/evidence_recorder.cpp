@@ -17,7 +17,7 @@ using RecordedKind = EvidenceRecord::Kind;
 /// The record of one handler call has three sections: replies and messages, writes to containers, and writes to the
 /// actor struct. Each section may use this many bytes, plus any that the earlier sections left unused.
 constexpr std::size_t record_share_bytes = 64U << 10U;
-constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + 128;
+constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + sizeof(StringKey) + 128;
 
 /// A handler's record has its whole undo log if the log, the effects and the actor struct are at most this large.
 constexpr std::size_t max_copied_bytes = UndoLog::max_borrowed_bytes;
@@ -25,6 +25,10 @@ constexpr std::size_t max_copied_struct_bytes = 512;
 
 EvidencePart part_header(PartKind kind, std::uint64_t offset, std::size_t bytes) {
   return {static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes << 8U | std::to_underlying(kind))};
+}
+
+const ActorHeader& actor_header_in(std::span<const std::byte> image) {
+  return *reinterpret_cast<const ActorHeader*>(image.data() + sizeof(ArenaHeader));
 }
 
 InvocationInfo actor_in_batch(const ShortAddress& actor, std::uint64_t batch) {
@@ -57,24 +61,24 @@ class PartWriter {
     if (!key.empty()) add(PartKind::string_key, 0, key.stored());
   }
 
-  /// Calls on_omitted(offset, bytes) for each range that does not fit.
+  /// Calls on_omitted(offset, bytes) for each range that does not fit. Hashes such a range only if it is in the actor
+  /// struct, because the commit hashes the others.
   void add_writes(const Arena& arena, const auto& on_omitted) {
     const auto add_write = [&](std::uint64_t offset, const std::byte* old, const std::byte* now, std::size_t bytes) {
-      if (!fits(2 * bytes)) {
-        omit(now, bytes);
-        return on_omitted(offset, bytes);
-      }
-      if (old == nullptr) return add(PartKind::fill, offset, {now, bytes});
+      if (!fits(2 * bytes)) return on_omitted(offset, bytes);
       put(part_header(PartKind::write, offset, 2 * bytes));
       top_ = std::copy_n(now, bytes, std::copy_n(old, bytes, top_));
     };
     // Copy new blocks in parts of a fixed size, so that all nodes produce the same record. The blocks may not be
     // contiguous in memory, and their layout differs between processes.
     const auto add_former_zeros = [&](std::uint64_t offset, std::uint64_t end) {
-      for (std::byte joined[1024]; offset < end; offset += sizeof joined) {
-        const std::uint64_t bytes = std::min(sizeof joined, end - offset);
-        for (std::uint64_t at = 0; at < bytes; at += 16) std::memcpy(joined + at, arena.at_offset(offset + at), 16);
-        add_write(offset, nullptr, joined, bytes);
+      while (offset < end) {
+        const std::uint64_t bytes = std::min<std::uint64_t>(1024, end - offset);
+        if (!fits(2 * bytes)) return on_omitted(offset, end - offset);
+        put(part_header(PartKind::fill, offset, bytes));
+        for (std::uint64_t at = 0; at < bytes; at += 16) std::memcpy(top_ + at, arena.at_offset(offset + at), 16);
+        top_ += bytes;
+        offset += bytes;
       }
     };
     end_ += record_share_bytes;
@@ -89,9 +93,14 @@ class PartWriter {
     end_ += record_share_bytes;
     const std::span<const std::byte> old = arena.undo_log().root();
     const std::byte* const now = arena.first_block_data();
-    for (std::size_t at = sizeof(ActorHeader); at < old.size(); at += 16)
-      if (std::memcmp(&old[at], now + at, 16) != 0) add_write(sizeof(ArenaHeader) + at, &old[at], now + at, 16);
+    for (std::size_t at = sizeof(ActorHeader); at < old.size(); at += 16) {
+      if (std::memcmp(&old[at], now + at, 16) == 0) continue;
+      if (!fits(32)) omit(now + at, 16);
+      add_write(sizeof(ArenaHeader) + at, &old[at], now + at, 16);
+    }
   }
+  /// Adds data to the hash of what did not fit.
+  void omit(const std::byte* data, std::size_t bytes) { omitted_ = xxh3_64({data, bytes}, omitted_); }
 
   void add(PartKind kind, std::uint64_t offset, std::span<const std::byte> data) {
     put(part_header(kind, offset, data.size()));
@@ -117,7 +126,6 @@ class PartWriter {
   [[nodiscard]] bool fits(std::size_t bytes) const {
     return sizeof(EvidencePart) + bytes <= static_cast<std::size_t>(end_ - top_);
   }
-  void omit(const std::byte* data, std::size_t bytes) { omitted_ = xxh3_64({data, bytes}, omitted_); }
   void put(const auto& value) { std::memcpy(std::exchange(top_, top_ + sizeof value), &value, sizeof value); }
 
   std::byte* top_;
@@ -139,7 +147,7 @@ class PageCopier {
         if (record.batch() <= batch || record.kind == RecordedKind::corrupt_reply) continue;
         actors.insert(record.actor());
         for (const EvidencePart& part : record.parts())
-          if (part.kind() == PartKind::page_hash) copy(record.actor(), part.offset() / page_bytes);
+          if (part.is_page_hash()) copy(record.actor(), part.offset() / page_bytes);
       }
     }
     for (const ShortAddress& actor : actors) copy_unhashed(actor);
@@ -246,8 +254,8 @@ inline bool EvidenceRecorder::fits_step(const Arena& arena, std::span<const std:
 
 /// Turns the undo log at top_ into a record, whose headers replace the log's copy of the ActorHeader.
 template <class GetEffects>
-[[gnu::always_inline]] inline void EvidenceRecorder::commit_as_step(const InvocationInfo& info, Arena& arena,
-                                                                    const GetEffects& get_effects) {
+[[gnu::always_inline]] inline EvidenceRecord& EvidenceRecorder::commit_as_step(const InvocationInfo& info, Arena& arena,
+                                                                               const GetEffects& get_effects) {
   static_assert(sizeof(EvidenceRecord) + sizeof(EvidencePart) + unused_step_bytes == sizeof(ActorHeader));
   const UndoLog& log = arena.undo_log();
   const std::byte* const root = arena.first_block_data();
@@ -263,40 +271,54 @@ template <class GetEffects>
   const std::span<const std::byte> effects = get_effects();
   new (end) EvidencePart(part_header(PartKind::effect, 0, effects.size()));
   end += sizeof(EvidencePart);
-  reinterpret_cast<EvidenceRecord*>(top_)->bytes = static_cast<std::uint32_t>(end + effects.size() - top_);
+  auto& record = *reinterpret_cast<EvidenceRecord*>(top_);
+  record.bytes = static_cast<std::uint32_t>(end + effects.size() - top_);
   top_ = end + effects.size();
-  std::memcpy(end, effects.data(), effects.size());
+  if (!effects.empty()) std::memcpy(end, effects.data(), effects.size());
+  return record;
+}
+
+/// Extends the newest record by the hash of its actor, and by the key that names the actor.
+[[gnu::always_inline]] inline void EvidenceRecorder::add_actor_hash(EvidenceRecord& record,
+                                                                    std::span<const std::byte> image,
+                                                                    const Digest& hash) {
+  const ActorHeader& header = actor_header_in(image);
+  PartWriter parts(top_);
+  if (header.key_offset != 0) [[unlikely]]
+    parts.add_key(address_in(image).string_key);
+  if (header.stopped == 0) parts.add_hash(PartKind::actor_hash, 0, reduce(hash));
+  top_ = parts.finish(record);
 }
 
 /// The undo log is usually in place already, because each call lends it the space of the next record.
-void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
+void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage, bool is_hashed) {
   UndoLog& log = arena.undo_log();
   const bool is_step = fits_step(arena, stage.staged()) && !stage.has_stopped();
   const bool is_in_place = is_step && (log.contents().data() == top_ || copy_log(log));
-  if (!is_in_place) [[unlikely]] {
-    commit_in_parts(info, arena, stage.staged());
-  } else {
-    commit_as_step(info, arena, [&] { return stage.staged(); });
-  }
+  EvidenceRecord& record = is_in_place ? commit_as_step(info, arena, [&] { return stage.staged(); })
+                                       : commit_in_parts(info, arena, stage.staged());
+  if (is_hashed) add_actor_hash(record, arena.image(), to_digest(arena.sum()));
+  // The next handler is probably a transaction too. Its first invoke() would have to move the log out of the ring.
+  if (stage.has_invoked()) return log.give_back();
   make_room();
   log.borrow(top_);
 }
 
-[[gnu::noinline]] void EvidenceRecorder::commit(Participant& participant) {
+[[gnu::flatten]] void EvidenceRecorder::commit(Participant& participant, bool is_hashed) {
   Arena& arena = participant.arena;
   const std::span<const std::byte> sends = participant.sends;
-  const bool is_step = fits_step(arena, sends) && participant.actor.header().stopped == 0;
-  if (!is_step || !copy_log(arena.undo_log())) return commit_in_parts(participant.info, arena, sends);
-  commit_as_step(participant.info, arena, [&] { return std::span(sends.empty() ? top_ : sends.data(), sends.size()); });
-  make_room();
-  host_.undo_log().borrow(top_);
+  const auto get_sends = [&] { return sends; };
+  const bool is_step = fits_step(arena, sends) && actor_header_in(arena.image()).stopped == 0;
+  EvidenceRecord& record = is_step && copy_log(arena.undo_log()) ? commit_as_step(participant.info, arena, get_sends)
+                                                                 : commit_in_parts(participant.info, arena, sends);
+  if (is_hashed) add_actor_hash(record, arena.image(), to_digest(arena.sum()));
 }
 
 /// Copies a log that is in its own memory to the place of the next record. Returns false if it is too large.
-[[gnu::noinline]] bool EvidenceRecorder::copy_log(const UndoLog& log) {
+inline bool EvidenceRecorder::copy_log(const UndoLog& log) {
   if (log.contents().size() > max_copied_bytes) return false;
   make_room();
-  std::ranges::copy(log.contents(), top_);
+  std::memcpy(top_, log.contents().data(), log.contents().size());
   return true;
 }
 
@@ -314,8 +336,7 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   log.borrow(top_);
 }
 
-[[gnu::noinline, gnu::flatten]] void EvidenceRecorder::record_invoke(const InvocationInfo& info, std::uint32_t depth,
-                                                                     const Delivery& delivery) {
+void EvidenceRecorder::record_invoke(const InvocationInfo& info, std::uint32_t depth, const Delivery& delivery) {
   EvidenceRecord& record = open_record(info, RecordedKind::invoke, depth);
   PartWriter parts(top_);
   parts.add_key(delivery.target.string_key);
@@ -361,27 +382,38 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   top_ = parts.finish(record);
 }
 
-[[gnu::noinline]] void EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
-                                                         std::span<const std::byte> effects, RecordedKind kind) {
+[[gnu::noinline]] EvidenceRecord& EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
+                                                                    std::span<const std::byte> effects,
+                                                                    RecordedKind kind) {
   EvidenceRecord& record = open_record(info, kind);
   PartWriter parts(top_);
   parts.add_effects(effects);
+  PageSet* unexplained = nullptr;
   parts.add_writes(arena, [&](std::uint64_t offset, std::size_t bytes) {
-    for (std::uint64_t page = offset / page_bytes; page * page_bytes < offset + bytes; ++page)
-      unexplained_pages_.emplace(record.actor(), page);
+    if (unexplained == nullptr) unexplained = &unexplained_pages_[record.actor()];
+    for (std::uint64_t page = offset / page_bytes; page * page_bytes < offset + bytes; ++page) unexplained->add(page);
   });
   if (arena.has_disposals()) record.flags |= EvidenceRecord::has_unrecorded_writes;
-  const auto& header = *reinterpret_cast<const ActorHeader*>(arena.first_block_data());
+  const ActorHeader& header = actor_header_in(arena.image());
   if ((header.stopped | header.stopping) != 0)
     record.flags |= header.stopped != 0 ? EvidenceRecord::stopped_actor : EvidenceRecord::postponed_stop;
-  top_ = parts.finish(record);
+  const HashSum old_sum = arena.sum();
   arena.commit();
+  if (unexplained != nullptr) {
+    const Digest change = to_digest(arena.sum() - old_sum);
+    parts.omit(object_bytes(change).data(), sizeof change);
+  }
+  top_ = parts.finish(record);
+  return record;
 }
 
 void EvidenceRecorder::end_save(const ShortAddress& actor, Arena& arena, TrapKind trap, bool ends_delivery) {
   InvocationInfo info = actor_in_batch(actor, batch_);
   if (!ends_delivery) info.kind = InvocationKind::save;
-  if (trap == TrapKind::none) return commit_in_parts(info, arena, {}, RecordedKind::save);
+  if (trap == TrapKind::none) {
+    commit_in_parts(info, arena, {}, RecordedKind::save);
+    return;
+  }
   arena.undo();
   EvidenceRecord& record = open_record(info, RecordedKind::save);
   record.trap = trap;
@@ -394,45 +426,36 @@ void EvidenceRecorder::record_compaction(const ShortAddress& actor, std::uint64_
   record.info.id.shard = UINT32_MAX;  // The compaction follows all invocations of its batch.
   record.flags = EvidenceRecord::compacted_actor;
   top_ = PartWriter(top_).finish(record);
+  PageSet& unexplained = unexplained_pages_[actor];
   for (std::uint64_t page = 0; page < page_count(std::min(image_bytes, Compactor::max_live_bytes)); ++page)
-    unexplained_pages_.emplace(actor, page);
+    unexplained.add(page);
 }
 
 void EvidenceRecorder::record_corrupt_page(const ShortAddress& actor, std::uint64_t page) {
   EvidenceRecord& record = open_record(actor_in_batch(actor, batch_));
   new (top_) EvidencePart(part_header(PartKind::corrupt_page, page * page_bytes, 0));
   top_ = PartWriter(top_ + sizeof(EvidencePart)).finish(record);
-  unexplained_pages_.emplace(actor, page);
+  unexplained_pages_[actor].add(page);
 }
 
 /// Records the hash of an actor, of the pages of its head, and of its unexplained pages.
 void EvidenceRecorder::on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) {
   const ShortAddress actor = memory.short_owner_of(index);
-  const bool has_stopped =
-      reinterpret_cast<const ActorHeader*>(&memory.image(index)[sizeof(ArenaHeader)])->stopped != 0;
-  EvidenceRecord* record = nullptr;
-  if (memory.has_string_key(index)) [[unlikely]] {
-    const StringKey key = memory.owner_of(index).string_key;
-    record = &open_record(actor_in_batch(actor, batch_));
-    new (top_) EvidencePart(part_header(PartKind::string_key, 0, key.stored().size()));
-    top_ = PartWriter(std::ranges::copy(key.stored(), top_ + sizeof(EvidencePart)).out).finish(*record);
-  }
-  const auto add_hash = [&](PartKind kind, std::uint64_t page, const Digest& hash) {
-    if (has_stopped) return;
-    if (record == nullptr || top_ > last_start_) record = &open_record(actor_in_batch(actor, batch_));
+  const std::span<const std::byte> image = memory.image(index);
+  const ActorHeader& header = actor_header_in(image);
+  EvidenceRecord* record = &open_record(actor_in_batch(actor, batch_));
+  add_actor_hash(*record, image, memory.digest_of(index));
+  const auto add_page = [&](std::uint64_t page) {
+    if (header.stopped != 0 || page >= page_count(image.size())) return;
+    if (top_ > last_start_) record = &open_record(actor_in_batch(actor, batch_));
     PartWriter parts(top_);
-    parts.add_hash(kind, page * page_bytes, reduce(hash));
+    parts.add_hash(PartKind::page_hash, page * page_bytes, reduce(to_digest(memory.sum_of(index, page))));
     top_ = parts.finish(*record);
   };
-  const auto add_page = [&](std::uint64_t page) {
-    if (page < page_count(memory.image(index).size()))
-      add_hash(PartKind::page_hash, page, to_digest(memory.sum_of(index, page)));
-  };
-  for (std::uint64_t page = 0; page < page_count(head_bytes); ++page) add_page(page);
-  for (auto at = unexplained_pages_.lower_bound({actor, 0}); at != unexplained_pages_.end() && at->first == actor;
-       at = unexplained_pages_.erase(at))
-    add_page(at->second);
-  add_hash(PartKind::actor_hash, 0, memory.digest_of(index));
+  if (image.size() > page_bytes) {
+    for (std::uint64_t page = 0; page < page_count(head_bytes); ++page) add_page(page);
+  }
+  if (const auto unexplained = unexplained_pages_.extract(actor)) unexplained.mapped().for_each(add_page);
 }
 
 RecordedEvidence EvidenceRecorder::take(std::optional<std::uint64_t> pages_after) {

@@ -2,17 +2,18 @@
 #pragma once
 
 /// Records an executor's recent activity, for diagnosing divergence between replicas: the writes and output of each
-/// handler call, and the hash of each changed actor whenever its shard is hashed. This data
-/// is kept in a ring of fixed-size chunks. Recording allocates only for a handler whose writes do
-/// not fit its record. Executor thread only, except for request().
+/// handler call, and the hash of each changed actor whenever its shard computes that. This data is kept in a ring of
+/// fixed-size chunks. Recording allocates only for a handler whose writes do not fit its record. Executor thread only,
+/// except for request().
 
 #include <atomic>
+#include <bit>
 #include <cstddef>
 #include <cstdint>
 #include <future>
+#include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <vector>
 
@@ -68,9 +69,9 @@ struct EvidencePart {
     fill,             ///< Only the new bytes of a range, because the old bytes were all zero.
     effect,           ///< Any number of effects, or only an EffectHeader if the payload did not fit.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
-    omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
+    omitted_writes,   ///< A hash that covers the writes that did not fit in the record.
     page_hash,        ///< Hash of a page, after reduce().
-    actor_hash,       ///< Hash of the actor's whole arena, after reduce().
+    actor_hash,       ///< Hash of the whole arena, after reduce(). Also that of page 0, unless one follows.
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
     string_key,       ///< The stored StringKey of the actor.
@@ -81,6 +82,7 @@ struct EvidencePart {
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
 
   [[nodiscard]] Kind kind() const { return static_cast<Kind>(bytes_and_kind & 255U); }
+  [[nodiscard]] bool is_page_hash() const { return kind() == Kind::page_hash || kind() == Kind::actor_hash; }
   [[nodiscard]] std::uint64_t offset() const { return std::uint64_t{at} * 16; }
   [[nodiscard]] std::size_t size() const { return sizeof *this + (bytes_and_kind >> 8U); }
   [[nodiscard]] std::uint64_t hash() const { return *reinterpret_cast<const std::uint64_t*>(this + 1); }
@@ -149,10 +151,11 @@ class EvidenceRecorder final : private HashObserver {
 
   void begin_batch(std::uint64_t batch) { batch_ = batch; }
   void end_batch() { ring_.last_batch = batch_; }
-  /// Records an invocation that succeeded, and commits its step in `arena`.
-  void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
+  /// Records an invocation that succeeded, and commits its step in `arena`. If `is_hashed`, the record also gets
+  /// the actor's hash; see ShardMemory::commit().
+  void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage, bool is_hashed);
   /// Does the same for another actor of a transaction. Call it after the commit of the first actor.
-  void commit(Participant& participant);
+  void commit(Participant& participant, bool is_hashed);
   /// Records a save of a hosted object. Commits its step in `arena`, or undoes the step if there is a `trap`.
   /// Unless the save `ends_delivery`, its record has InvocationKind::save.
   void end_save(const ShortAddress& actor, Arena& arena, TrapKind trap, bool ends_delivery);
@@ -188,12 +191,31 @@ class EvidenceRecorder final : private HashObserver {
  private:
   static constexpr std::size_t chunk_bytes = 1U << 20U;
 
+  /// A set of page numbers.
+  class PageSet {
+   public:
+    void add(std::uint64_t page) {
+      if (page / 64 >= bits_.size()) [[unlikely]]
+        bits_.resize(page / 64 + 1);
+      bits_[page / 64] |= std::uint64_t{1} << page % 64;
+    }
+    void for_each(const auto& visit) const {
+      for (std::size_t word = 0; word != bits_.size(); ++word)
+        for (std::uint64_t left = bits_[word]; left != 0; left &= left - 1)
+          visit(64 * word + static_cast<std::uint64_t>(std::countr_zero(left)));
+    }
+
+   private:
+    std::vector<std::uint64_t> bits_;
+  };
+
   void on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) override;
   [[nodiscard]] static bool fits_step(const Arena& arena, std::span<const std::byte> effects);
   template <class GetEffects>
-  void commit_as_step(const InvocationInfo& info, Arena& arena, const GetEffects& get_effects);
-  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects,
-                       EvidenceRecord::Kind kind = EvidenceRecord::Kind::result);
+  EvidenceRecord& commit_as_step(const InvocationInfo& info, Arena& arena, const GetEffects& get_effects);
+  EvidenceRecord& commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects,
+                                  EvidenceRecord::Kind kind = EvidenceRecord::Kind::result);
+  void add_actor_hash(EvidenceRecord& record, std::span<const std::byte> image, const Digest& hash);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);
@@ -210,7 +232,7 @@ class EvidenceRecorder final : private HashObserver {
   // Highest address in the current chunk at which a record of maximum size still fits.
   std::byte* last_start_ = nullptr;
   // Pages with changes that no record shows. Their hashes are recorded with the next hash of their actor.
-  std::set<std::pair<ShortAddress, std::uint64_t>> unexplained_pages_;
+  std::map<ShortAddress, PageSet> unexplained_pages_;
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.

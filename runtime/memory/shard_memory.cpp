@@ -54,7 +54,7 @@ Result<void> ShardMemory::restore(const Address& actor, std::uint64_t capacity_b
     return fail(ErrorCode::corrupt, fmt::format("snapshot image of {} bytes is invalid for an arena of {} bytes",
                                                 image_bytes, capacity_bytes));
   const std::uint32_t index = append(actor, std::move(buffer));
-  hash_prefix<1>(index, image_bytes);
+  hash_range<1>(index, image(index));
   sum_ += shard_term(index, digest_of(index));
   return {};
 }
@@ -70,7 +70,7 @@ void ShardMemory::add_stored(std::uint32_t count, std::uint64_t bytes, const Dig
 void ShardMemory::load(std::uint32_t index, const Address& actor, GrowingBuffer buffer) {
   LOCKSTEP_ASSERT(is_stored(index), "an arena must be loaded only once");
   fill_slot(index, actor, std::move(buffer));
-  hash_prefix<1>(index, image(index).size());
+  hash_range<1>(index, image(index));
 }
 
 std::uint32_t ShardMemory::append(const Address& actor, GrowingBuffer buffer) {
@@ -152,7 +152,7 @@ void ShardMemory::replace(std::uint32_t index, GrowingBuffer buffer) {
   replaced.pages.reset();
   used_bytes += image(index).size();
   static_cast<void>(grow(index, 0));
-  hash_prefix<1>(index, image(index).size());
+  hash_range<1>(index, image(index));
   sum_ += shard_term(index, digest_of(index));
   if (hash_observer_ != nullptr) hash_observer_->on_hashed(*this, index, sizeof(ArenaHeader));
 }
@@ -170,37 +170,58 @@ ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   return memory_of(index);
 }
 
-/// Adds the terms of an arena's first `bytes` to its sums, or subtracts them.
+/// Adds the terms of `bytes` to an arena's sums, or subtracts them. `offset` is their place in the arena's first page.
 template <int sign>
-[[gnu::always_inline]] inline void ShardMemory::hash_prefix(std::uint32_t index, std::uint64_t bytes) {
+[[gnu::always_inline]] inline void ShardMemory::hash_range(std::uint32_t index, std::span<const std::byte> bytes,
+                                                           std::uint64_t offset) {
   Slot& hashed = slot(index);
-  const auto terms_of = [&](std::uint64_t page) {
-    const HashSum terms = page_sum(image_page(hashed.buffer.bytes().first(bytes), page));
+  const auto terms_of = [&](std::span<const std::byte> piece) {
+    const HashSum terms = page_sum(piece, offset);
     return sign > 0 ? terms : -terms;
   };
   if (!hashed.pages) {
-    hashed.sum += terms_of(0);
+    hashed.sum += terms_of(bytes);
     return;
   }
-  for (std::uint64_t page = 0; page < page_count(bytes); ++page) {
-    const HashSum change = terms_of(page);
-    (*hashed.pages)[page].sum += change;
-    hashed.sum += change * (*hashed.pages)[page].weight;
+  for (PageHash* page = hashed.pages->data(); !bytes.empty(); ++page) {
+    const std::span<const std::byte> piece = bytes.first(std::min(bytes.size(), page_bytes - offset));
+    const HashSum change = terms_of(piece);
+    page->sum += change;
+    hashed.sum += change * page->weight;
+    bytes = bytes.subspan(piece.size());
+    offset = 0;
   }
 }
 
-void ShardMemory::take_out_head(std::uint32_t index, std::uint32_t root_bytes) {
-  const std::uint64_t head_bytes = sizeof(ArenaHeader) + root_bytes;
-  if (observer_ != nullptr) observer_->before_change(index, 0, head_bytes);
+void ShardMemory::open(std::uint32_t index, std::uint32_t root_bytes) {
+  if (slot(index).is_open) return;
+  prepare_step(index, root_bytes);
+  const std::byte* const head = slot(index).buffer.data();
+  take_out_head(index, *reinterpret_cast<const ArenaHeader*>(head), {head + sizeof(ArenaHeader), root_bytes});
+}
+
+void ShardMemory::open_during_step(const Arena& arena) {
+  const ArenaHeader& header = arena.has_used_allocator() ? arena.old_header() : arena.header();
+  take_out_head(arena.index(), header, arena.undo_log().root());
+}
+
+/// Opens an arena. `header` and `root` are its head as it was last hashed.
+inline void ShardMemory::take_out_head(std::uint32_t index, const ArenaHeader& header,
+                                       std::span<const std::byte> root) {
   sum_ -= shard_term(index, digest_of(index));
-  hash_prefix<-1>(index, head_bytes);
+  hash_range<-1>(index, std::as_bytes(std::span(&header, 1)));
+  hash_range<-1>(index, root, sizeof header);
   slot(index).is_open = true;
-  open_.push_back({index, root_bytes});
+  open_.push_back({index, static_cast<std::uint32_t>(root.size())});
 }
 
 Digest ShardMemory::digest() {
-  for (const auto [index, root_bytes] : open_) {
-    hash_prefix<1>(index, sizeof(ArenaHeader) + root_bytes);
+  constexpr std::size_t lookahead = 3;
+  for (std::size_t at = 0; at != open_.size(); ++at) {
+    if (at + 2 * lookahead < open_.size()) prefetch_slot(open_[at + 2 * lookahead].index);
+    if (at + lookahead < open_.size()) prefetch_head(open_[at + lookahead].index);
+    const auto [index, root_bytes] = open_[at];
+    hash_range<1>(index, slot(index).buffer.bytes().first(sizeof(ArenaHeader) + root_bytes));
     slot(index).is_open = false;
     sum_ += shard_term(index, digest_of(index));
     if (hash_observer_ != nullptr) hash_observer_->on_hashed(*this, index, sizeof(ArenaHeader) + root_bytes);
@@ -219,7 +240,7 @@ void ShardMemory::rehash(std::uint32_t index, std::uint64_t page) {
                   "an arena's size must not exceed its memory");
   const ArenaMemory memory = memory_of(index);
   const HashSum error = page_sum(image_page(memory.bytes, page)) - sum_of(index, page);
-  take_out_head(index, 0);
+  open(index, 0);
   memory.pages[page].sum += error;
   *memory.sum += error * memory.pages[page].weight;
   digest();

@@ -6,7 +6,12 @@
 /// addresses and buffer sizes never affect a digest.
 ///
 /// Arenas are numbered from 0 without gaps. Arena::commit() keeps the hash of an arena's body current. Its head changes
-/// with every handler, so open() takes the head out of the hash, and the next digest() puts it back.
+/// with every handler, and is hashed in one of two ways, which give the same digest:
+///
+/// * An *open* arena has its head taken out of the hash, and the next digest() puts it back. Further handlers then cost
+///   nothing, which suits a busy actor.
+/// * A small arena stays closed, and commit() hashes the changed units of its head while they are in the cache.
+///   digest() then has nothing to do for it, which suits the many actors that change once between two checkpoints.
 ///
 /// In a replay, an arena can be *stored*: it has its number and its part of the hash, but is still in the snapshot. The
 /// searches do not find it, and only is_stored() and load() accept its number.
@@ -160,17 +165,29 @@ class ShardMemory final : private ArenaOwner {
   void attach(Arena& handle, std::uint32_t index) { handle.attach(*this, memory_of(index)); }
   /// Makes a handle valid again after arenas have been added. May be called during its step.
   void reattach(Arena& handle) { handle.move_sum(slot(handle.index()).sum); }
-  /// Call before a step that may change an arena. `root_bytes` is as for Arena::begin_step().
-  void open(std::uint32_t index, std::uint32_t root_bytes) {
-    if (!slot(index).is_open) take_out_head(index, root_bytes);
+  /// Call before a step that ends with commit() or Arena::undo(). `root_bytes` is as for Arena::begin_step().
+  void prepare_step(std::uint32_t index, std::uint32_t root_bytes) {
+    if (watches_writes && !slot(index).is_open) [[unlikely]]
+      observer_->before_change(index, 0, sizeof(ArenaHeader) + root_bytes);
   }
+  /// Ends such a step by calling commit_arena(is_hashed), which must commit `arena`. If `is_hashed`, that commit
+  /// completes Arena::sum(), and the HashObserver gets no call for it.
+  void commit(Arena& arena, const auto& commit_arena) {
+    if (!slot(arena.index()).is_open) [[unlikely]] {
+      if (should_stay_closed(arena)) return commit_closed(arena, commit_arena);
+      open_during_step(arena);
+    }
+    commit_arena(/*is_hashed=*/false);
+  }
+  /// Allows any change to an arena's head until the next digest(), and steps that end with Arena::commit(). Call only
+  /// between the arena's steps.
+  void open(std::uint32_t index, std::uint32_t root_bytes);
 
   [[nodiscard]] std::uint32_t arena_count() const { return count_; }
   [[nodiscard]] ShortAddress short_owner_of(std::uint32_t index) const {
     return {slot(index).type, 0, slot(index).key};
   }
   [[nodiscard]] Address owner_of(std::uint32_t index) const;
-  [[nodiscard]] bool has_string_key(std::uint32_t index) const { return slot(index).has_string_key; }
   /// Returns an arena's used bytes. Blocks that the running handler has allocated may be stored outside the arena's
   /// buffer until the handler ends, so do not use the result to read them.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
@@ -187,7 +204,7 @@ class ShardMemory final : private ArenaOwner {
   /// Updates and returns the sum of the arenas' terms (base/state_digest.hpp). Call only between steps.
   Digest digest();
 
-  // Call the next four functions after digest(), and before the next open().
+  // Call the next four functions after digest(), and before the next step.
 
   [[nodiscard]] Digest digest_of(std::uint32_t index) const { return to_digest(slot(index).sum); }
   [[nodiscard]] HashSum sum_of(std::uint32_t index, std::uint64_t page) const {
@@ -206,6 +223,8 @@ class ShardMemory final : private ArenaOwner {
   }
 
  private:
+  static constexpr std::size_t max_closed_root_bytes = 320;
+
   /// All that the executor needs to run an actor, in one cache line. Slots are relocated bytewise.
   struct Slot {
     std::uint64_t key = 0;
@@ -242,9 +261,26 @@ class ShardMemory final : private ArenaOwner {
   void link(std::uint32_t index);
   [[nodiscard]] std::uint32_t append(const Address& actor, GrowingBuffer buffer);
   void fill_slot(std::uint32_t index, const Address& actor, GrowingBuffer&& buffer);
-  void take_out_head(std::uint32_t index, std::uint32_t root_bytes);
+  void open_during_step(const Arena& arena);
+  void take_out_head(std::uint32_t index, const ArenaHeader& header, std::span<const std::byte> root);
   template <int sign>
-  void hash_prefix(std::uint32_t index, std::uint64_t bytes);
+  void hash_range(std::uint32_t index, std::span<const std::byte> bytes, std::uint64_t offset = 0);
+
+  /// An arena counts as busy if two consecutive commits of closed arenas are its own.
+  [[nodiscard]] bool should_stay_closed(const Arena& arena) const {
+    return !arena.has_used_allocator() && !slot(arena.index()).pages && arena.index() != last_closed_commit_ &&
+           arena.undo_log().root().size() <= max_closed_root_bytes;
+  }
+  void commit_closed(Arena& arena, const auto& commit_arena) {
+    const std::uint32_t index = arena.index();
+    HashSum& sum = slot(index).sum;
+    const Digest before = to_digest(sum);
+    sum += page_sum_change(arena.undo_log().root(), arena.first_block_data(), sizeof(ArenaHeader));
+    commit_arena(/*is_hashed=*/true);
+    sum_ -= shard_term(index, before);
+    sum_ += shard_term(index, to_digest(sum));
+    last_closed_commit_ = index;
+  }
 
   KeyedHash hash_;
   GrowingArray<std::uint32_t> buckets_;
@@ -252,6 +288,7 @@ class ShardMemory final : private ArenaOwner {
   std::uint64_t mask_ = 0;  // bit_ceil(bucket_count_) - 1.
   GrowingBuffer slots_;
   std::uint32_t count_ = 0;
+  std::uint32_t last_closed_commit_ = none;
   std::vector<OpenArena> open_;
   Digest sum_;          // Sum of the terms of the arenas that are not open.
   PageHash only_page_;  // Shared by the arenas of one page. Its sum is unused, because it would equal the arena's.

@@ -111,7 +111,8 @@ struct Fixture {
 
   /// Runs a handler without ending its step. Returns false if it fills the undo log.
   bool run_handler(std::uint32_t index, std::vector<Block>& live) {
-    select(index);
+    memory.prepare_step(index, root_bytes(index));
+    memory.attach(arena, index);
     if (!arena.begin_step(root_bytes(index))) return false;
     change_root(index);
     try {
@@ -123,6 +124,24 @@ struct Fixture {
     REQUIRE((trap == TrapKind::none || trap == TrapKind::write_budget));
     traps += trap == TrapKind::none ? 0 : 1;
     return trap == TrapKind::none;
+  }
+
+  /// Ends the step of a handler. Returns true if the arena has stayed closed.
+  bool commit() {
+    bool has_stayed_closed = false;
+    memory.commit(arena, [&](bool is_hashed) {
+      arena.commit();
+      has_stayed_closed = is_hashed;
+    });
+    if (has_stayed_closed) REQUIRE(to_digest(arena.sum()) == arena_digest(arena.image()));
+    return has_stayed_closed;
+  }
+  /// Begins a handler that changes only a plain field.
+  void begin_plain_handler(std::uint32_t index) {
+    memory.prepare_step(index, root_bytes(index));
+    memory.attach(arena, index);
+    REQUIRE(arena.begin_step(root_bytes(index)));
+    change_root(index);
   }
 
   /// Simulates one random event: a query, a FinalStep, or a handler that fails, succeeds or stops its actor.
@@ -144,7 +163,7 @@ struct Fixture {
       change_root(index);
       return operate(blocks[index]);
     } else if (run_handler(index, live) && choice > 4) {
-      arena.commit();
+      commit();
       blocks[index] = live;
       if (choice == 6) memory.replace(index, copy_of(memory.image(index)));
       if (choice > 5) return;
@@ -556,6 +575,42 @@ TEST_CASE("a checkpoint reports the arenas that changed, and a query changes non
   arena.undo();
   fixture.check_digest();
   CHECK(changes.arenas == std::vector<std::uint32_t>{77});
+}
+
+TEST_CASE_FIXTURE(Fixture, "a small arena is hashed at its commit until it is busy, also during a snapshot") {
+  for (int i = 0; i < 3; ++i) create();
+  begin(1);
+  const BlockRef block = arena.allocate(16);
+  arena.commit();
+  check_digest();
+  const Image images[] = {copy(0), copy(1), copy(2)};
+  CopyPool pool;
+  FrozenMemory frozen(memory, pool);
+  for (std::uint32_t turn = 0; turn < 300; ++turn) {
+    begin_plain_handler(turn % 3);
+    if (turn % 3 == 1) store(arena, block, 0, turn);
+    REQUIRE(commit());
+  }
+  begin_plain_handler(2);
+  CHECK_FALSE(commit());
+  check_digest();
+  for (const Image& image : images) {
+    CHECK(same(frozen.peek(), image));
+    frozen.pop();
+  }
+  CHECK(pool.used_bytes == 0);
+}
+
+TEST_CASE_FIXTURE(Fixture, "the commit of a closed arena does not hide a corrupt head") {
+  create();
+  check_digest();
+  memory.buffer_of(0).data()[sizeof(ArenaHeader)] ^= std::byte{1};
+  begin_plain_handler(0);
+  memory.commit(arena, [&](bool is_hashed) {
+    CHECK(is_hashed);
+    arena.commit();
+  });
+  CHECK(corrupt_pages() == 1);
 }
 
 TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change, move and are removed") {

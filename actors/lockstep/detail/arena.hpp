@@ -13,7 +13,7 @@
 ///     |                    head                       |           body            |         fresh         |
 ///
 /// Plain fields cannot report their writes, so the head is saved whole. commit() leaves it out of the hash: the
-/// ArenaOwner hashes it once per checkpoint. Fresh blocks held zeros, so they need no undo entries.
+/// ArenaOwner hashes it. Fresh blocks held zeros, so they need no undo entries.
 ///
 /// An arena occupies only the memory that it uses. If a new block does not fit in that memory, the block is kept in
 /// temporary storage (Overflow) until the handler ends. The arena then moves to larger memory, so a pointer into an
@@ -198,6 +198,8 @@ class Arena {
   /// Returns ArenaMemory::index.
   [[nodiscard]] std::uint32_t index() const { return index_; }
   [[nodiscard]] ArenaOwner& owner() const { return *owner_; }
+  /// Returns the value of ArenaMemory::sum.
+  [[nodiscard]] HashSum sum() const { return *sum_; }
   /// Tells this handle that ArenaMemory::sum has moved. May be called during a step.
   void move_sum(HashSum& sum) { sum_ = &sum; }
 

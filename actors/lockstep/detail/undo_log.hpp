@@ -99,7 +99,9 @@ class UndoLog {
     begin_ = entries_ = top_ = space;
     fast_end_ = space + borrowed_bytes_;
   }
-  void give_back();
+  void give_back() {
+    if (begin_ != buffer_.get()) move_to(buffer_.get());
+  }
   /// Frees the memory of an empty log that has grown beyond `bytes`.
   void shrink_if_above(std::size_t bytes) {
     if (buffer_bytes_ > bytes) [[unlikely]]

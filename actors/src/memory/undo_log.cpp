@@ -70,10 +70,6 @@ void UndoLog::reserve(std::size_t bytes) {
   replace_buffer(std::min(2 * (bytes + max_entry_bytes), budget_bytes_));
 }
 
-void UndoLog::give_back() {
-  if (begin_ != buffer_.get()) move_to(buffer_.get());
-}
-
 [[gnu::noinline]] void UndoLog::move_to(std::byte* buffer) {
   entries_ = buffer + root().size();
   top_ = std::ranges::copy(contents(), buffer).out;

@@ -78,6 +78,7 @@ class Application {
   [[nodiscard]] bool has_hosted_objects() const { return has_hosted_objects_; }
   [[nodiscard]] bool has_global_queries() const { return has_global_queries_; }
   [[nodiscard]] bool has_prefetch_hints() const { return has_prefetch_hints_; }
+  [[nodiscard]] bool has_actor_hints() const { return has_actor_hints_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
   /// Returns the encoded manifest, as stored in the journal's SCHEMA blocks and in snapshots.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
@@ -100,6 +101,7 @@ class Application {
   bool has_hosted_objects_ = false;
   bool has_global_queries_ = false;
   bool has_prefetch_hints_ = false;
+  bool has_actor_hints_ = false;
   bool has_only_simple_messages_ = true;  // See fbs::Object::is_simple.
   fbs::MessageTypes types_;
   Manifest manifest_;

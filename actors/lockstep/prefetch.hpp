@@ -23,6 +23,7 @@
 #include <type_traits>
 #include <utility>
 
+#include "lockstep/address.hpp"
 #include "lockstep/detail/field_arguments.hpp"
 #include "lockstep/detail/probe.hpp"
 #include "lockstep/receives.hpp"
@@ -38,6 +39,12 @@ namespace lockstep {
 ///     lockstep::Prefetch<&Warehouse::stock, &NewOrder::lines, &Line::item>
 template <auto... selectors>
 struct Prefetch {};
+
+/// Names an actor that the transaction of a message will invoke or read. `getter` is the message's getter for its key:
+///
+///     lockstep::PrefetchActor<Wallet, &Pay::to>
+template <class Actor, auto getter>
+struct PrefetchActor {};
 
 /// An actor type lists its hints after the fields that they name. A message may have up to four.
 template <class... Hints>
@@ -101,6 +108,7 @@ template <class Declared>
 struct Hint;
 template <auto... selectors>
 struct Hint<Prefetch<selectors...>> {
+  static constexpr bool names_actor = false;
   static constexpr std::tuple all{selectors...};
   static constexpr std::size_t fields = (std::size_t{std::is_member_object_pointer_v<decltype(selectors)>} + ... + 0);
   template <std::size_t index>
@@ -179,6 +187,16 @@ struct Hint<Prefetch<selectors...>> {
   }
 };
 
+template <class Actor, auto getter>
+struct Hint<PrefetchActor<Actor, getter>> {
+  static constexpr bool names_actor = true;
+  using Message = typename Getter<decltype(getter)>::Owner;
+  static_assert(!std::is_void_v<Message> && !Getter<decltype(getter)>::is_list,
+                "lockstep: PrefetchActor needs the getter of one key, as in PrefetchActor<Wallet, &Pay::to>");
+
+  static ShortAddress address_in(const auto& message) { return ref<Actor>((message.*getter)()).address(); }
+};
+
 template <class A, class... Hints>
 consteval bool handles_hinted_messages(Prefetches<Hints...>) {
   return ((std::is_void_v<typename Hint<Hints>::Message> || Lists<A, typename Hint<Hints>::Message>) && ...);
@@ -190,9 +208,24 @@ consteval std::size_t count_hints(Prefetches<Hints...>) {
 }
 
 template <class M, class... Hints>
+consteval std::size_t count_actor_hints(Prefetches<Hints...>) {
+  return (std::size_t{std::is_same_v<typename Hint<Hints>::Message, M> && Hint<Hints>::names_actor} + ... + 0);
+}
+
+template <class M, class... Hints>
+ShortAddress* name_actors(Prefetches<Hints...>, const M& message, ShortAddress* next) {
+  const auto name = [&]<class Each>(Each) {
+    if constexpr (std::is_same_v<typename Each::Message, M> && Each::names_actor) *next++ = Each::address_in(message);
+  };
+  (name(Hint<Hints>{}), ...);
+  return next;
+}
+
+template <class M, class... Hints>
 Probe* start_probes(Prefetches<Hints...>, const auto& actor, const M& message, Probe* next) {
   const auto start = [&]<class Each>(Each) {
-    if constexpr (std::is_same_v<typename Each::Message, M>) next = Each::start(actor, message, next);
+    if constexpr (std::is_same_v<typename Each::Message, M> && !Each::names_actor)
+      next = Each::start(actor, message, next);
   };
   (start(Hint<Hints>{}), ...);
   return next;

@@ -47,6 +47,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       has_transactions_ |= handler.is_transaction;
       has_global_queries_ |= handler.is_global;
       has_prefetch_hints_ |= handler.start_probes != nullptr;
+      has_actor_hints_ |= handler.name_actors != nullptr && handler.is_transaction;
       if (const fbs::Object* const type = types_.find(handler.message_type))
         has_only_simple_messages_ &= type->is_simple;
       added.handler = &handler;

@@ -25,6 +25,7 @@ struct Wallet {
   using Accepts = lockstep::Accepts<Deposit, Pay, GetBalance>;
   using Creates = lockstep::Creates<Deposit>;
   using Schema = DepositBinarySchema;
+  using Prefetches = lockstep::Prefetches<lockstep::PrefetchActor<Wallet, &Pay::to>>;
 
   std::uint64_t cents = 0;
 

@@ -9,12 +9,35 @@ void Prefetcher::run() {
   const std::span<const Message> messages(messages_.data(), std::exchange(count_, 0));
   if (loads_actors_) {
     for (const Message& message : messages) message.memory->prefetch_slot(*message.bucket);
+    if (application_.has_actor_hints() && may_follow_hints_) load_hinted_actors(messages);
     for (const Message& message : messages) message.memory->prefetch_head(*message.bucket);
   }
   if (!follows_hints_) return;
   Arena* const current = Arena::set_current(nullptr);
   follow_hints(messages);
   Arena::set_current(current);
+}
+
+/// An application with such hints has transactions, so this executor owns every actor.
+[[gnu::noinline]] void Prefetcher::load_hinted_actors(std::span<const Message> messages) {
+  ShortAddress* end = hinted_actors_.data();
+  for (const Message& message : messages) {
+    const Handler* const handler = application_.find(message.actor_type, message.message_type);
+    if (handler != nullptr && handler->name_actors != nullptr) end = handler->name_actors(message.payload, end);
+  }
+  struct Search {
+    const ShardMemory* memory;
+    const std::uint32_t* bucket;
+  };
+  Search space[std::tuple_size_v<decltype(hinted_actors_)>];
+  const std::span searches(space, static_cast<std::size_t>(end - hinted_actors_.data()));
+  for (std::size_t i = 0; i != searches.size(); ++i) {
+    const ShardMemory& memory = host_.shard_of(hinted_actors_[i]).memory;
+    searches[i] = {&memory, &memory.prefetch_bucket(hinted_actors_[i])};
+  }
+  for (const Search& search : searches) search.memory->prefetch_slot(*search.bucket);
+  for (const Search& search : searches) search.memory->prefetch_head(*search.bucket);
+  host_.metrics().followed_hints.add(searches.size());
 }
 
 [[gnu::noinline]] void Prefetcher::follow_hints(std::span<const Message> messages) {

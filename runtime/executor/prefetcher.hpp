@@ -2,8 +2,8 @@
 #pragma once
 
 /// Prefetcher loads what the next few handlers will read into the CPU's cache, so that their cache misses overlap: the
-/// actors, and the entries that their hints name (lockstep/prefetch.hpp). It never writes to the state. Executor thread
-/// only, between handlers.
+/// actors, and the entries and other actors that their hints name (lockstep/prefetch.hpp). It never writes to the
+/// state. Executor thread only, between handlers.
 
 #include <array>
 #include <cstddef>
@@ -26,6 +26,7 @@ class Prefetcher {
   [[nodiscard]] bool begin(std::size_t messages, bool may_follow_hints) {
     if (messages < min_messages) return false;
     loads_actors_ = host_.actor_count() >= min_actors;
+    may_follow_hints_ = may_follow_hints;
     follows_hints_ =
         may_follow_hints && application_.has_prefetch_hints() && host_.metrics().state_bytes.value() >= min_state_bytes;
     return loads_actors_ || follows_hints_;
@@ -61,15 +62,18 @@ class Prefetcher {
     const std::byte* payload;
   };
 
+  void load_hinted_actors(std::span<const Message> messages);
   void follow_hints(std::span<const Message> messages);
 
   const Application& application_;
   ActorHost& host_;
   std::uint32_t shards_;
   bool loads_actors_ = false;
+  bool may_follow_hints_ = false;
   bool follows_hints_ = false;
   std::size_t count_ = 0;
   std::array<Message, window> messages_;
+  std::array<ShortAddress, window * detail::max_hints_per_message> hinted_actors_;
   std::array<detail::Probe, window * detail::max_hints_per_message * detail::max_keys_per_hint> probes_;
 };
 

@@ -125,6 +125,42 @@ TEST_CASE("right and wrong hints and lookahead change no result, and run no comp
   }
 }
 
+template <bool has_hints>
+struct Payer {
+  static constexpr auto name = "payer";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Pass>;
+  using Schema = OrderBinarySchema;
+  using Hints = lockstep::Prefetches<PrefetchActor<Payer, &Do::a>, PrefetchActor<Payer, &Do::b>>;
+  using Prefetches = std::conditional_t<has_hints, Hints, lockstep::Prefetches<>>;
+
+  std::uint64_t total = 0;
+
+  void on(const Do& m, Transaction& tx) { tx.invoke<Pass>(ref<Payer>(m.a()), m.op(), 0U, 0U); }
+  void on(const Pass& m, Context&) { total += m.hops(); }
+};
+
+TEST_CASE("hints that name existing and absent actors change no result") {
+  const auto pay = [](const Application& program) {
+    const Genesis genesis({}, program.digest(), 1);
+    MemoryJournal journal(genesis, program.schema_id(), 0);
+    MessageBuilder builder(4096);
+    std::mt19937_64 random(1);
+    for (std::uint32_t i = 1; i <= 4000; ++i) {
+      const std::uint64_t payee = random() % 3000;
+      const auto payload = builder.encode<Do>(i, payee, random(), "");
+      journal.add({Address{name_id("payer"), 0, i % 3000}, message_id<Do>}, payload, i);
+      if (i % 100 == 0) journal.seal(i);
+    }
+    InlineReplayer replayer(program, genesis, {});
+    for (std::size_t i = 0; i < journal.size(); ++i) replayer.run(journal.batch(i));
+    CHECK((replayer.host(0).metrics().followed_hints.value() > 4000) == program.has_actor_hints());
+    return replayer.end().root;
+  };
+  CHECK(application<Payer<true>>().has_actor_hints());
+  CHECK(pay(application<Payer<true>>()) == pay(application<Payer<false>>()));
+}
+
 struct Holding {
   std::uint64_t order = 0;
   FixedString<2> name;

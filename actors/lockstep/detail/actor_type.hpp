@@ -54,6 +54,8 @@ struct Handler {
   std::span<const DeclaredReply> replies = {};  ///< Empty if the actor declares none for this message.
   /// Starts a probe at `next` for each Prefetch of the message, and returns their end. Null if there is none.
   detail::Probe* (*start_probes)(const std::byte* root, const std::byte* payload, detail::Probe* next) = nullptr;
+  /// Stores an address at `next` for each PrefetchActor of the message, and returns their end. Null if there is none.
+  ShortAddress* (*name_actors)(const std::byte* payload, ShortAddress* next) = nullptr;
 
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
@@ -255,6 +257,11 @@ Probe* start_probes(const std::byte* root, const std::byte* payload, Probe* next
 }
 
 template <class A, class M>
+ShortAddress* name_actors(const std::byte* payload, ShortAddress* next) {
+  return name_actors(typename A::Prefetches{}, decode<M>(payload), next);
+}
+
+template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   result.from_clients = AcceptsOf<A>::template contains<M>;
@@ -265,7 +272,9 @@ consteval Handler handler() {
                   "lockstep: a Prefetch names a message that is not in Accepts or Receives");
     constexpr std::size_t hints = count_hints<M>(typename A::Prefetches{});
     static_assert(hints <= max_hints_per_message, "lockstep: Prefetches may have at most four hints for one message");
-    if constexpr (hints != 0) result.start_probes = start_probes<A, M>;
+    constexpr std::size_t actor_hints = count_actor_hints<M>(typename A::Prefetches{});
+    if constexpr (actor_hints != 0) result.name_actors = name_actors<A, M>;
+    if constexpr (hints != actor_hints) result.start_probes = start_probes<A, M>;
   }
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {

@@ -39,6 +39,7 @@ inline void prefetch_for_write(const void* address) {
   asm volatile("prefetchw (%0)" : : "r"(address));
 #else
   __builtin_prefetch(address, 1);
+  asm volatile("");  // As in prefetch_line().
 #endif
 }
 

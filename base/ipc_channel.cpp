@@ -13,6 +13,7 @@
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 
 namespace lockstep {
 namespace {
@@ -104,8 +105,8 @@ std::size_t IpcChannel::write(std::span<const std::byte> bytes) {
 
 std::size_t IpcChannel::read(std::span<std::byte> into) {
   // Lets the cache misses for the count and for the first bytes overlap.
-  __builtin_prefetch(input_ + read_ % ring_bytes);
-  __builtin_prefetch(input_ + (read_ + 64) % ring_bytes);
+  prefetch_line(input_ + read_ % ring_bytes);
+  prefetch_line(input_ + (read_ + 64) % ring_bytes);
   // Pairs with the release store in the other end's write().
   const std::uint64_t available = other_->written.load(std::memory_order_acquire) - read_;
   is_corrupt_ = is_corrupt_ || available > ring_bytes;

@@ -123,3 +123,10 @@ def test_tree():
     assert ("base/log.cpp", "base/log.hpp") in found
     wrong = [f"{source} must not include {header}" for source, header in found if not may_include(source, header)]
     assert not wrong, "\n".join(wrong)
+
+
+def test_prefetches_use_the_wrappers():
+    """g++ can silently delete a bare __builtin_prefetch()."""
+    sources = [source for folder in " ".join(LAYERS[""]).split() for source in (ROOT / folder).rglob("*.[ch]pp")]
+    users = {source.name for source in sources if "__builtin_prefetch" in source.read_text()}
+    assert users == {"cpu.hpp", "prefetch_line.hpp"}

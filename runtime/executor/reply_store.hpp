@@ -42,6 +42,7 @@
 #include "base/metrics.hpp"
 #include "journal/format/batch.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/limits.hpp"
 #include "runtime/core/batch_pool.hpp"
 
@@ -149,7 +150,7 @@ class ReplyStore {
     if (free_ == nullptr) [[unlikely]]
       take_list();
     --free_count_;
-    __builtin_prefetch(free_->next);
+    prefetch_line(free_->next);
     return std::exchange(free_, free_->next);
   }
   void free(void* chunk) {

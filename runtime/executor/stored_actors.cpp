@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/manifest.hpp"
 #include "runtime/core/genesis.hpp"
@@ -70,9 +71,8 @@ Result<void> StoredActors::build_buckets() {
   for (std::uint32_t entry = 0; entry < count; ++entry) {
     // Prefetch the bucket of a later entry, and then the entry that it would be compared with.
     if (constexpr std::size_t distance = 8; entry + 2 * distance < count) {
-      __builtin_prefetch(&home_of(entry + 2 * distance));
-      if (const std::uint32_t held = home_of(entry + distance); held != 0)
-        __builtin_prefetch(&reader_.arenas()[held - 1]);
+      prefetch_line(&home_of(entry + 2 * distance));
+      if (const std::uint32_t held = home_of(entry + distance); held != 0) prefetch_line(&reader_.arenas()[held - 1]);
     }
     const Address actor = address_of(entry);
     if (actor.type == 0) continue;

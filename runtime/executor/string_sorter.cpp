@@ -8,6 +8,8 @@
 #include <span>
 #include <vector>
 
+#include "lockstep/detail/prefetch_line.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -30,7 +32,7 @@ struct SorterItem {
 
 void prefetch_later_text(std::span<const SorterItem> items, std::size_t index) {
   constexpr std::size_t lookahead = 8;
-  if (index + lookahead < items.size()) __builtin_prefetch(items[index + lookahead].record + sizeof(std::size_t));
+  if (index + lookahead < items.size()) prefetch_line(items[index + lookahead].record + sizeof(std::size_t));
 }
 
 /// Sorts items whose words before `offset` are equal.

@@ -5,6 +5,8 @@
 #include <cstring>
 #include <memory>
 
+#include "lockstep/detail/prefetch_line.hpp"
+
 namespace lockstep {
 
 FrozenMemory::FrozenMemory(ShardMemory& memory, CopyPool& pool)
@@ -73,7 +75,7 @@ void FrozenMemory::pop() {
 void FrozenMemory::prefetch(std::uint32_t arena_rank) const {
   const ChangedArena* const arena = changed(arena_rank);
   const std::byte* const first = arena != nullptr ? reinterpret_cast<const std::byte*>(arena) : memory_of(arena_rank);
-  for (std::size_t at = 0; at < 256; at += 64) __builtin_prefetch(first + at);
+  for (std::size_t at = 0; at < 256; at += 64) prefetch_line(first + at);
 }
 
 FrozenMemory::ChangedArena& FrozenMemory::add_changed(std::uint32_t arena_rank, std::span<const std::byte> image) {

@@ -16,6 +16,7 @@
 #include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
 #include "base/shared_memory.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep {
@@ -238,7 +239,7 @@ GrowingBuffer SharedBuffers::take(std::size_t offset, std::size_t size) {
 
 void SharedBuffers::prefetch(std::size_t offset, std::size_t size) const {
   for (std::size_t at = 0; at < std::min<std::size_t>(size, 1024); at += 64)
-    __builtin_prefetch(&mapping_->bytes[offset + at]);
+    prefetch_line(&mapping_->bytes[offset + at]);
 }
 
 GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size)

@@ -33,6 +33,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/hosted_type.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/memory/growing_buffer.hpp"
 
@@ -129,16 +130,16 @@ class ShardMemory final : private ArenaOwner {
   /// some time later. The result of the first is valid until an arena is added or removed.
   [[nodiscard]] const std::uint32_t& prefetch_bucket(const ShortAddress& actor) const {
     const std::uint32_t& bucket = bucket_of(actor);
-    __builtin_prefetch(&bucket);
+    prefetch_line(&bucket);
     return bucket;
   }
   void prefetch_slot(std::uint32_t bucket) const {
-    if (bucket != none) __builtin_prefetch(&slot(bucket));
+    if (bucket != none) prefetch_line(&slot(bucket));
   }
   void prefetch_head(std::uint32_t bucket) const {
     if (bucket == none) return;
 #pragma GCC unroll 5
-    for (std::size_t at = 0; at < 320; at += 64) __builtin_prefetch(slot(bucket).buffer.data() + at);
+    for (std::size_t at = 0; at < 320; at += 64) prefetch_line(slot(bucket).buffer.data() + at);
   }
 
   /// Appends the arena of a new actor, whose first block has `root_bytes` of zeros. `root_bytes` is a multiple of 16.

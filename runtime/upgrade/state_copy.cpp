@@ -9,6 +9,7 @@
 #include "base/state_digest.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "runtime/execution/execution.hpp"
 
 namespace lockstep {
@@ -28,8 +29,8 @@ bool is_unchanged(const ShardMemory& memory, std::uint32_t index, const Digest& 
   constexpr std::uint32_t lookahead = 8;
   if (index + lookahead < memory.arena_count()) {
     const std::byte* const later = memory.buffer_of(index + lookahead).data() + sizeof(ArenaHeader);
-    __builtin_prefetch(later);
-    __builtin_prefetch(later + sizeof(ActorHeader) - 1);
+    prefetch_line(later);
+    prefetch_line(later + sizeof(ActorHeader) - 1);
   }
   return memory.digest_of(index) == digest && hash_actor_header(memory.buffer_of(index).data()) == header_hash;
 }

@@ -9,6 +9,7 @@
 
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/probe.hpp"
 
 namespace lockstep::detail {
@@ -59,10 +60,9 @@ class HashTable {
     probe.hash = hash_of(key);
     probe.at = &buckets_.chain(probe.hash);
     probe.advance = probe_ref;
-    __builtin_prefetch(probe.at);
+    prefetch_line(probe.at);
   }
   void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
-    keep_prefetches();
     Probe probes[probe_group_size];
     for (std::size_t i = 0; i != keys.size(); ++i) start_probe(probes[i], keys[i]);
     Probe* active[probe_group_size];

@@ -16,6 +16,7 @@
 #include <span>
 
 #include "lockstep/detail/key.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/probe.hpp"
 
 namespace lockstep::detail {
@@ -230,13 +231,12 @@ class MapTree {
     probe.set_key(key);
     probe.at = bytes_at<true>(root_);
     probe.advance = probe_node<true>;
-    __builtin_prefetch(probe.at);
+    prefetch_line(probe.at);
     if (!has_tree()) [[unlikely]]
       probe.advance = probe_list;
   }
   void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
     if (!has_tree()) return;
-    keep_prefetches();
     Probe storage[probe_group_size];
     const std::span probes(storage, keys.size());
     for (std::size_t i = 0; i != keys.size(); ++i) {
@@ -464,7 +464,7 @@ class MapTree {
   /// A list has no labels, so its probe loads the start of each entry.
   static void probe_list(Probe& probe) {
     probe.advance = nullptr;
-    for (const BlockRef ref : static_cast<const MapList*>(probe.at)->refs) __builtin_prefetch(bytes_at<true>(ref));
+    for (const BlockRef ref : static_cast<const MapList*>(probe.at)->refs) prefetch_line(bytes_at<true>(ref));
   }
 
   // A map with a tree.
@@ -499,14 +499,14 @@ class MapTree {
   /// reads the line at `begin`, or an earlier call has loaded it.
   template <std::size_t begin, std::size_t end>
   [[gnu::always_inline]] static void prefetch(const std::byte* node) {
-    for (std::size_t at = begin + 64; at < end; at += 64) __builtin_prefetch(node + at);
-    __builtin_prefetch(node + end - 1);
+    for (std::size_t at = begin + 64; at < end; at += 64) prefetch_line(node + at);
+    prefetch_line(node + end - 1);
   }
   /// Returns the leaf whose range contains `key`.
   template <bool is_contiguous = false>
   [[gnu::always_inline]] MapLeaf& descend(Key key, Path* path = nullptr) const {
     std::byte* node = bytes_at<is_contiguous>(root_);
-    __builtin_prefetch(node + offsetof(MapLeaf, refs));
+    prefetch_line(node + offsetof(MapLeaf, refs));
     for (std::uint32_t level = reinterpret_cast<const std::uint32_t*>(node)[offsetof(MapLeaf, level) / 4];
          level != 0;) {
       auto& inner = *reinterpret_cast<Inner*>(node);

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -72,13 +73,8 @@ template <class T>
   const auto* const first = static_cast<const std::byte*>(at);
   bytes = bytes < 512 ? bytes : 512;
 #pragma GCC unroll 8
-  for (std::size_t offset = 0; offset < bytes; offset += 64) __builtin_prefetch(first + offset);
-  if (bytes > 16) __builtin_prefetch(first + bytes - 1);
-}
-
-/// Marks the calling function as having an effect. g++ may otherwise delete calls of a function that only prefetches.
-[[gnu::always_inline]] inline void keep_prefetches() {
-  asm volatile("");
+  for (std::size_t offset = 0; offset < bytes; offset += 64) prefetch_line(first + offset);
+  if (bytes > 16) prefetch_line(first + bytes - 1);
 }
 
 /// Prefetches the text of `value` if it is a String, or that of its fields if it is a struct.

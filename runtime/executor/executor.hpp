@@ -71,8 +71,8 @@ class Executor {
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
     InvocationMonitor::Options monitor = {};
-    std::span<Counter> shard_loads =
-        {};  ///< Optional, by shard. digest_shards() adds the handlers since its last call.
+    /// Optional, by shard. digest_shards() adds the handlers since its last call.
+    std::span<Counter> shard_loads = {};
   };
 
   explicit Executor(const Options& options);

@@ -119,6 +119,11 @@ struct Recipient {
   std::uint64_t seq = 0;  ///< If not 0, the sequence number to report to a connection that wants_seq().
 };
 
+/// Returns the number below which a request acknowledges the replies of its session.
+[[nodiscard]] inline std::uint64_t acknowledged_below(const RecordHeader& request) {
+  return request.request > request.ack_distance ? request.request - request.ack_distance : 0;
+}
+
 class SessionTable {
  public:
   struct Session : SavedSession {
@@ -160,8 +165,8 @@ class SessionTable {
   /// unless the next record makes that redundant.
   void acknowledge(Session& session, const RecordHeader& record) {
     session.last_activity_ns = record.timestamp_ns;
-    if (record.request <= record.ack_distance || record.request - record.ack_distance <= session.ack_below) return;
-    session.ack_below = record.request - record.ack_distance;
+    if (acknowledged_below(record) <= session.ack_below) return;
+    session.ack_below = acknowledged_below(record);
     drop_acknowledged(session);
   }
   /// Checks whether a request to `shard` is a duplicate, and records it if it is new. Call acknowledge() first.

@@ -35,7 +35,10 @@ unit_programs = {
   # The code that a serving node runs. .ci/run repeats these tests under the sanitizers.
   'node': [[base_tests, actors_tests, journal_tests, consensus_tests, protocols_tests, server_tests, hostile_tests,
       runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, lazy_fill_dep]],
-  'tools': [[clients_tests, replay_tests, backup_tests, test_kit_tests, tools_tests, bank_tests, matching_engine_tests],
+  # The libraries that applications call.
+  'library': [[clients_tests, test_kit_tests, bank_tests], [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, lazy_fill_dep]],
+  # ./dev test does not build this program. It also has the cases of library_test.
+  'tools': [[replay_tests, backup_tests, tools_tests, matching_engine_tests],
     [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep, lazy_fill_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
   'threads': [[threads_tests, io_test_support], [server_dep, load_dep, bank_dep, kv_dep]],
@@ -46,6 +49,7 @@ unit_programs = {
 }
 foreach name, parts : unit_programs
   set_variable(name + '_test', executable(name + '_test', parts[0],
+    objects: name == 'tools' ? library_test.extract_all_objects(recursive: false) : [],
     dependencies: [parts[1], fakes_dep, doctest_dep, tool_pch_dep], override_options: tool_code + ['unity_size=80']))
 endforeach
 
@@ -53,22 +57,22 @@ endforeach
 unit_tests = {
   'actors': [node_test, 'node', 'actors/*'],
   'allocation': [allocation_test, 'unit', '*'],
-  'backup': [tools_test, 'unit', 'backup/*'],
-  'bank': [tools_test, 'unit', 'examples/bank/*'],
+  'backup': [tools_test, 'tools', 'backup/*'],
+  'bank': [library_test, 'unit', 'examples/bank/*'],
   'base': [node_test, 'node', 'base/*'],
-  'clients': [tools_test, 'unit', 'clients/*'],
+  'clients': [library_test, 'unit', 'clients/*'],
   'consensus': [node_test, 'node', 'consensus/*'],
   'hostile': [node_test, 'node', 'tests/fuzz/*'],
   'journal': [node_test, 'node', 'journal/*'],
-  'matching_engine': [tools_test, 'unit', 'examples/matching_engine/*'],
+  'matching_engine': [tools_test, 'tools', 'examples/matching_engine/*'],
   'protocols': [node_test, 'node', 'protocols/*'],
-  'replay': [tools_test, 'unit', 'replay/*'],
+  'replay': [tools_test, 'tools', 'replay/*'],
   'runtime': [node_test, 'node', 'runtime/*'],
   'seccomp': [seccomp_test, 'node', '*'],
   'server': [node_test, 'node', 'server/*'],
-  'test_kit': [tools_test, 'unit', 'test_kit/*'],
+  'test_kit': [library_test, 'unit', 'test_kit/*'],
   'threads': [threads_test, 'node', '*'],
-  'tools': [tools_test, 'unit', 'tools/*'],
+  'tools': [tools_test, 'tools', 'tools/*'],
 }
 foreach name, parts : unit_tests
   options = {'workdir': meson.project_source_root(), 'timeout': 600, 'env': fill_heap}

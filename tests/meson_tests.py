@@ -13,7 +13,7 @@ import re
 import sys
 from pathlib import Path
 
-SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campaign", "fuzz", "vm"}
+SUITES = {"node", "unit", "simulation", "source", "readme", "tools", "end_to_end", "campaign", "fuzz", "vm"}
 
 # What must be installed besides the groups build and test, and the tests that need it. A word on the left is a package
 # or a group of packages.list, or one of PREPARED_BY_DEV.

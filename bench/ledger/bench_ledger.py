@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # builds: examples/bank/wallets examples/ledger/ledger bench/ledger/balances
-"""Sends the same random transfers among 100,000 accounts to several designs, on three members with durability fsync. The
-members and the client share this host's CPUs. docs/guides/making-it-fast.md explains the results."""
+"""Sends the same random transfers among 100,000 accounts to several designs, on three members with durability fsync.
+The members and the client share this host's CPUs. docs/guides/making-it-fast.md explains the results."""
 
 import argparse
 import collections

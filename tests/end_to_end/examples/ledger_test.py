@@ -37,7 +37,7 @@ class Ledger:
         response = connection.getresponse()
         body = json.load(response)
         assert response.status == status, body
-        return body
+        return body["body"] if status == 200 else body
 
     def post(self, *transfers):
         return self.ask("Post", transfers=transfers)["statuses"]

@@ -185,6 +185,10 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
   MessageBuilder builder(4096);
   std::uint64_t fetched_batch = 0;
   settings.is_done = [&] {  // Unlike the other callbacks, this one runs between any two batches.
+    // Several executors need a poll for each round of a batch.
+    while (executors > 1 && execution.pool().executed_by_all() != reader.position().index) {
+      for (std::uint32_t i = 0; i < executors; ++i) execution.agent(i).do_work({});
+    }
     if (workload.query != nullptr || execution.pool().executed_by_all() != reader.position().index) return false;
     if (workload.group != nullptr && fetched_batch != reader.position().index) {
       fetched_batch = reader.position().index;

@@ -38,9 +38,12 @@ class Run:
         return f"{self.options.build}/examples/{name}/{name}"
 
     def alternate(self, cases, key=lambda sample: sample.rate):
-        """Calls the functions in `cases` in turn, once per round. Returns the median sample of each."""
+        """Calls the functions in `cases` in turn, once per round. Prints the range of each, and returns its median."""
         rounds = [[case() for case in cases] for _ in range(self.options.rounds)]
-        return [sorted(samples, key=key)[len(samples) // 2] for samples in zip(*rounds)]
+        by_case = [sorted(samples, key=key) for samples in zip(*rounds)]
+        ranges = (f"{key(samples[0]):,.0f} to {key(samples[-1]):,.0f}" for samples in by_case)
+        print(f"    ranges: {'; '.join(ranges)}", file=sys.stderr)
+        return [samples[len(samples) // 2] for samples in by_case]
 
     def compare(self, workload, unit, measured, label, reference, *, at_least=None, at_most=None):
         """Adds a row. The goal applies to measured / reference. `reference` is None if it was not measured."""

@@ -11,6 +11,24 @@
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
+namespace {
+
+/// The part of a root that is in its arena's first page has at most this size.
+constexpr std::size_t first_root_bytes = page_bytes - sizeof(ArenaHeader);
+
+/// Returns the terms of a head's first page, plus a constant that depends only on the size of `root`. That constant
+/// cancels, because an arena is opened and closed with the same size.
+HashSum products_of_head(const void* header, std::span<const std::byte> root) {
+  HashSum sum = 0;
+#pragma GCC unroll 6
+  for (std::size_t at = 0; at != sizeof(ArenaHeader); at += 16)
+    sum += nh_product(static_cast<const std::byte*>(header) + at, nh_key_bytes() + at);
+  for (std::size_t end = std::min(root.size(), first_root_bytes); end != 0; end -= 16)
+    sum += nh_product(&root[end - 16], nh_key_bytes() + sizeof(ArenaHeader) + end - 16);
+  return sum;
+}
+
+}  // namespace
 
 KeyedHash::KeyedHash(const HashSecret& secret) {
   for (std::uint64_t i = 0; i < std::size(key_); ++i) key_[i] = siphash13(secret, object_bytes(i)) | 1U;
@@ -33,8 +51,8 @@ std::uint32_t ShardMemory::create(const Address& actor, std::uint64_t capacity_b
   GrowingBuffer buffer(bytes);
   Arena::format(buffer.data(), capacity_bytes, root_bytes);
   const std::uint32_t index = append(actor, std::move(buffer));
-  slot(index).is_open = true;
-  open_.push_back({index, root_bytes});
+  // The sum is still that of zeros.
+  take_out_head(index, ArenaHeader{}, image(index).subspan(sizeof(ArenaHeader), root_bytes));
   return index;
 }
 
@@ -170,26 +188,26 @@ ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   return memory_of(index);
 }
 
-/// Adds the terms of `bytes` to an arena's sums, or subtracts them. `offset` is their place in the arena's first page.
+/// Adds the terms of `bytes` to an arena's sums, or subtracts them. `offset` is their place in the arena, and starts a
+/// page.
 template <int sign>
 [[gnu::always_inline]] inline void ShardMemory::hash_range(std::uint32_t index, std::span<const std::byte> bytes,
                                                            std::uint64_t offset) {
   Slot& hashed = slot(index);
   const auto terms_of = [&](std::span<const std::byte> piece) {
-    const HashSum terms = page_sum(piece, offset);
+    const HashSum terms = page_sum(piece);
     return sign > 0 ? terms : -terms;
   };
   if (!hashed.pages) {
     hashed.sum += terms_of(bytes);
     return;
   }
-  for (PageHash* page = hashed.pages->data(); !bytes.empty(); ++page) {
-    const std::span<const std::byte> piece = bytes.first(std::min(bytes.size(), page_bytes - offset));
+  for (PageHash* page = hashed.pages->data() + offset / page_bytes; !bytes.empty(); ++page) {
+    const std::span<const std::byte> piece = bytes.first(std::min(bytes.size(), page_bytes));
     const HashSum change = terms_of(piece);
     page->sum += change;
     hashed.sum += change * page->weight;
     bytes = bytes.subspan(piece.size());
-    offset = 0;
   }
 }
 
@@ -206,11 +224,12 @@ void ShardMemory::open_during_step(const Arena& arena) {
 }
 
 /// Opens an arena. `header` and `root` are its head as it was last hashed.
-inline void ShardMemory::take_out_head(std::uint32_t index, const ArenaHeader& header,
-                                       std::span<const std::byte> root) {
+void ShardMemory::take_out_head(std::uint32_t index, const ArenaHeader& header, std::span<const std::byte> root) {
   sum_ -= shard_term(index, digest_of(index));
-  hash_range<-1>(index, std::as_bytes(std::span(&header, 1)));
-  hash_range<-1>(index, root, sizeof header);
+  const HashSum products = products_of_head(&header, root);
+  slot(index).sum -= products;
+  if (slot(index).pages) (*slot(index).pages)[0].sum -= products;
+  if (root.size() > first_root_bytes) hash_range<-1>(index, root.subspan(first_root_bytes), page_bytes);
   slot(index).is_open = true;
   open_.push_back({index, static_cast<std::uint32_t>(root.size())});
 }
@@ -221,7 +240,11 @@ Digest ShardMemory::digest() {
     if (at + 2 * lookahead < open_.size()) prefetch_slot(open_[at + 2 * lookahead].index);
     if (at + lookahead < open_.size()) prefetch_head(open_[at + lookahead].index);
     const auto [index, root_bytes] = open_[at];
-    hash_range<1>(index, slot(index).buffer.bytes().first(sizeof(ArenaHeader) + root_bytes));
+    const std::span<const std::byte> root = slot(index).buffer.bytes().subspan(sizeof(ArenaHeader), root_bytes);
+    const HashSum products = products_of_head(slot(index).buffer.data(), root);
+    slot(index).sum += products;
+    if (slot(index).pages) (*slot(index).pages)[0].sum += products;
+    if (root.size() > first_root_bytes) hash_range<1>(index, root.subspan(first_root_bytes), page_bytes);
     slot(index).is_open = false;
     sum_ += shard_term(index, digest_of(index));
     if (hash_observer_ != nullptr) hash_observer_->on_hashed(*this, index, sizeof(ArenaHeader) + root_bytes);

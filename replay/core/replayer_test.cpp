@@ -137,6 +137,9 @@ TEST_CASE_FIXTURE(TallyHistory, "the directories of two clusters are not opened 
 }
 
 TEST_CASE_FIXTURE(TallyHistory, "a replay on two threads gives the busiest shard an executor of its own") {
+  Genesis sharded = genesis(program);
+  sharded.shards = 16;
+  journal = MemoryJournal(sharded, program.schema_id(), 0);
   for (std::uint64_t key = 100; key < 130; ++key) {
     add(1, Tally::add, 1);
     add(1, Tally::add, 1);
@@ -145,11 +148,10 @@ TEST_CASE_FIXTURE(TallyHistory, "a replay on two threads gives the busiest shard
   const DataDirectory directory = write({20});
   const auto replayer = must(Replayer::open(directory, program, 20, {.executors = 2, .own_threads = true}));
   const Execution& execution = replayer->execution();
-  const std::uint32_t shards = replayer->genesis().shards;
   const Address busiest = ref<Tally>(1).address();
   for (std::uint64_t key = 100; key < 118; ++key) {
     const Address other = ref<Tally>(key).address();
-    const bool has_same_shard = shard_of(other, shards) == shard_of(busiest, shards);
+    const bool has_same_shard = shard_of(other, sharded.shards) == shard_of(busiest, sharded.shards);
     CHECK((execution.owner(other) == execution.owner(busiest)) == has_same_shard);
   }
   REQUIRE(replayer->run_through(28));

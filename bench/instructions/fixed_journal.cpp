@@ -167,15 +167,13 @@ std::uint64_t count_queries(const CountedWorkload& workload, QueryRunner& runner
   return workload.counted_requests;
 }
 
-/// Replays the journal on this thread, and returns the number of counted requests.
-std::uint64_t replay_counted(const CountedWorkload& workload, const std::string& directory, bool with_evidence,
-                             std::uint32_t executors) {
+/// Replays the journal with one executor on this thread, and returns the number of counted requests.
+std::uint64_t replay_counted(const CountedWorkload& workload, const std::string& directory, bool with_evidence) {
   PosixDisk disk;
   const std::optional<Genesis> genesis = or_exit(read_genesis(disk, directory));
   if (!genesis) fatal(fmt::format("{}: the journal is empty", directory));
   JournalReader reader = or_exit(JournalReader::open(disk, directory));
-  Execution execution(workload.application, *genesis,
-                      {.executors = executors, .expected_loads = std::vector<std::uint64_t>(genesis->shards)});
+  Execution execution(workload.application, *genesis, {.executors = 1});
   std::optional<EvidenceRecorder> evidence;
   if (with_evidence) evidence.emplace(execution.host(0), 64U << 20U, 0);
 
@@ -185,10 +183,6 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
   MessageBuilder builder(4096);
   std::uint64_t fetched_batch = 0;
   settings.is_done = [&] {  // Unlike the other callbacks, this one runs between any two batches.
-    // Several executors need a poll for each round of a batch.
-    while (executors > 1 && execution.pool().executed_by_all() != reader.position().index) {
-      for (std::uint32_t i = 0; i < executors; ++i) execution.agent(i).do_work({});
-    }
     if (workload.query != nullptr || execution.pool().executed_by_all() != reader.position().index) return false;
     if (workload.group != nullptr && fetched_batch != reader.position().index) {
       fetched_batch = reader.position().index;
@@ -204,6 +198,37 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
     fatal(fmt::format("{}: the replay is not valid: {} requests, {} counted, {} handlers, {} traps, {} checkpoints",
                       directory, total_requests(workload), window.counted(), run.handlers, run.traps, run.checkpoints));
   return window.counted();
+}
+
+/// Replays the start of the journal with two executors, and counts only the one that has none of the actors. The
+/// workload must not use shard 1. Returns the number of counted requests.
+std::uint64_t count_foreign(const CountedWorkload& workload, const std::string& directory) {
+  PosixDisk disk;
+  const std::optional<Genesis> genesis = or_exit(read_genesis(disk, directory));
+  if (!genesis) fatal(fmt::format("{}: the journal is empty", directory));
+  JournalReader reader = or_exit(JournalReader::open(disk, directory));
+  std::vector<std::uint64_t> loads(genesis->shards, 1);
+  loads[1] = genesis->shards;  // Executor 0 gets only this shard.
+  Execution execution(workload.application, *genesis, {.executors = 2, .expected_loads = loads});
+  CALLGRIND_START_INSTRUMENTATION;
+  CALLGRIND_TOGGLE_COLLECT;
+  CALLGRIND_ZERO_STATS;
+  while (reader.position().seq < workload.counted_requests) {
+    const auto batch = or_exit(reader.next());
+    if (!batch) fatal(fmt::format("{}: the journal is too short", directory));
+    execution.pool().add_committed(*batch);
+    while (execution.pool().executed_by_all() != reader.position().index) {
+      execution.agent(1).do_work({});
+      CALLGRIND_TOGGLE_COLLECT;
+      execution.agent(0).do_work({});
+      CALLGRIND_TOGGLE_COLLECT;
+    }
+    while (execution.collector().poll()) continue;
+  }
+  CALLGRIND_DUMP_STATS;
+  CALLGRIND_STOP_INSTRUMENTATION;
+  if (execution.executor(0).handlers_run() != 0) fatal("the workload has an actor in shard 1");
+  return reader.position().seq;
 }
 
 /// Names what the counts depend on besides the source: the compiler and the instruction set.
@@ -247,11 +272,11 @@ int main(int argc, char** argv) {
   } else if (argc == 4 && command == "write") {
     write_journal(workload_named(argv[2]), argv[3]);
   } else if (argc == 4 && (command == "replay" || command == "replay-with-evidence")) {
-    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], command != "replay", 1));
-  } else if (argc == 4 && command == "replay-on-four") {
-    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], false, 4));
+    fmt::print("{}\n", replay_counted(workload_named(argv[2]), argv[3], command != "replay"));
+  } else if (argc == 4 && command == "replay-foreign") {
+    fmt::print("{}\n", count_foreign(workload_named(argv[2]), argv[3]));
   } else {
     fatal(
-        "usage: fixed_journal platform | (write | replay | replay-with-evidence | replay-on-four) WORKLOAD DIRECTORY");
+        "usage: fixed_journal platform | (write | replay | replay-with-evidence | replay-foreign) WORKLOAD DIRECTORY");
   }
 }

@@ -22,7 +22,7 @@ import tempfile
 WORKLOADS = {
     "bank": ("bank", "replay", "the requests of `bank bench`, from 16 sessions with 64 in flight"),
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
-    "bank-four": ("bank", "replay-on-four", "the requests of `bank bench` on four executors, in total"),
+    "bank-foreign": ("bank", "replay-foreign", "the same requests, on a further executor that runs none of them"),
     "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
     "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
     "hosted": ("hosted", "replay", "an order for a hosted book with 10,000 resting orders, with its saves"),
@@ -88,6 +88,7 @@ RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 TOLERANCE = 0.03
 # (workload, limit, other workload): the count may be at most the limit, times that of the other workload if there is one.
 LIMITS = [
+    ("bank-foreign", 60, None),
     ("transaction", 0.7, "call"),
     ("refused-transaction", 1.3, "transaction"),
     ("refused-call", 1.3, "call"),

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/codec.hpp"
 
+#include <fmt/format.h>
+
 #include "lockstep/detail/assert.hpp"
 #include "runtime/perimeter/authentication.hpp"
 
@@ -112,7 +114,7 @@ std::string_view rejection_text(wire::WireError error) {
 }
 
 std::string rate_limit_text(std::uint32_t wait_ms) {
-  return std::string(rejection_text(wire::WireError::rate_limited)) + "; retry in " + std::to_string(wait_ms) + " ms";
+  return fmt::format("{}; retry in {} ms", rejection_text(wire::WireError::rate_limited), wait_ms);
 }
 
 }  // namespace lockstep

@@ -285,6 +285,7 @@ std::vector<ShardDigests> Execution::shard_digests() {
 }
 
 const RebuildDifference* Execution::rebuild_difference() const {
+  if (!application_.has_hosted_objects()) return nullptr;
   const RebuildDifference* earliest = nullptr;
   for (const auto& each : executors_) {
     const RebuildDifference* const found = each->host().hosted().difference();

@@ -170,9 +170,9 @@ class Sequencer final : public Agent {
   [[nodiscard]] std::string_view name() const override { return "sequencer"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
-  /// Also answers for the other agents of this thread, which report only their urgent input. The result is true if no
-  /// batch is in progress, and when the last executor has finished one. Any other input thus waits for one batch at
-  /// most, or until the thread's next deadline.
+  /// Returns true for records that it can use now, for a requested checkpoint, and when the last executor has finished
+  /// a batch. The other agents of this thread rely on the last case: an executor publishes a batch's hashes and its
+  /// next timer before it reports the batch as executed.
   [[nodiscard]] bool may_have_work() const override;
 
  private:

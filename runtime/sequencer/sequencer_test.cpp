@@ -82,11 +82,12 @@ TEST_CASE_FIXTURE(Fixture, "records that were queued before the node stepped dow
   CHECK(RecordCursor(pool.view(1).payload).next()->payload.size() == 3);
 }
 
-TEST_CASE_FIXTURE(Fixture, "during a batch, the sequencer asks to be woken only for work that it can do") {
+TEST_CASE_FIXTURE(Fixture, "the sequencer asks to be woken only for work that it can do") {
   ByteRing ring(1 << 16, 4096);
   sequencer.add_inbound(ring);
-  CHECK(sequencer.may_have_work());
+  CHECK_FALSE(sequencer.may_have_work());
   enqueue(ring, "first");
+  CHECK(sequencer.may_have_work());
   work();
   enqueue(ring, "waits for the commit");
   CHECK_FALSE(sequencer.may_have_work());

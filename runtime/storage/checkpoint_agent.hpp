@@ -38,7 +38,7 @@ class CheckpointAgent final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "checkpoints"; }
   int do_work(const Now& now) override;
-  [[nodiscard]] bool may_have_work() const override { return collector_.may_have_checkpoint(); }
+  [[nodiscard]] bool may_have_work() const override { return false; }  // See Sequencer::may_have_work().
 
   /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
   using Listener = std::function<void(const Checkpoint&, bool is_served)>;

@@ -52,6 +52,12 @@
 namespace lockstep {
 namespace {
 
+/// Prints the start of a message's text as an indented line.
+void print_message(std::string_view text) {
+  const std::string start = fmt::format("{:.500}", text);
+  fmt::print("  {}{}\n", start, start.size() < text.size() ? " [...]" : "");
+}
+
 /// Builds the argument for JsonStream::finish(): the schema name, and a command's summary or error.
 template <class Summary>
 nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) {
@@ -607,7 +613,7 @@ struct CheckCommand {
                                                      : "first by a timer";
       fmt::print("{} is broken {}{}{}\n", violation->subject(), culprit, violation->detail.empty() ? "" : ": ",
                  violation->detail);
-      if (!result.cause.empty()) fmt::print("  {:.500}\n", result.cause);
+      if (!result.cause.empty()) print_message(result.cause);
       std::string next = fmt::format("state show --at {}", result.to.seq);
       if (result.seq != 0 || result.invocation.is_valid())
         next = "replay trace " + (result.seq != 0 ? std::to_string(result.seq) : result.invocation.text());
@@ -672,7 +678,7 @@ void print_first_difference(const Application& application, const Bisection& fou
     fmt::print(
         "\nThe results first differ in {}\n",
         fmt::to_string(describe_invocation(application, *found.invocation, /*shows_key=*/true, found.string_key)));
-    if (!found.message.empty()) fmt::print("  {:.500}\n", found.message);
+    if (!found.message.empty()) print_message(found.message);
     if (!found.request) {
       fmt::print("  caused by a timer, at seq {}\n", found.invocation->cause_seq);
     } else if (found.invocation->kind != InvocationKind::request) {

@@ -21,7 +21,7 @@ NEEDS = {
     "alerts": "promtool",
     "box2d": "game hosted_world",
     "chromium chromium-driver chromium-sandbox python3-selenium": (
-        "client_scenario console exchange_demo game samples typescript_client"
+        "client_scenario console earlier_version exchange_demo game samples typescript_client"
     ),
     "cmake make": "sdk",
     "console": "console samples tutorial",
@@ -39,7 +39,7 @@ NEEDS = {
     "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
-        "blocking identity_providers public_port signed_tokens typescript_client users websocket"
+        "blocking earlier_version identity_providers public_port signed_tokens typescript_client users websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",
     "python3-pip python3-setuptools python3-wheel": "client_packages",
@@ -50,7 +50,7 @@ NEEDS = {
     "sql": "history_campaign",
     "strace": "backup quiet_executor",
     "typescript": (
-        "client_packages client_scenario exchange_demo game identity_providers keyed_clients "
+        "client_packages client_scenario earlier_version exchange_demo game identity_providers keyed_clients "
         "samples session_clients typescript_client websocket"
     ),
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",

@@ -10,6 +10,7 @@ end_to_end = {
   'clients/c_client': [bank, matching_engine, sdk],
   'clients/client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
   'clients/client_scenario': [bank, bank_second, bank_client, scenario_client, typescript],
+  'clients/earlier_version': [bank, bank_second, lockstep],
   'clients/fair_shares': [bank, echo, lockstep],
   'clients/go_and_java': [bank, sdk],
   'clients/hostile_clients': [kv],
@@ -111,7 +112,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 foreach path, programs : end_to_end
   name = path.split('/')[1]
   test(name, python, args: [pytest, files(path + '_test.py')], env: pytest_env, depends: programs,

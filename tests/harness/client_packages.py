@@ -18,8 +18,7 @@ python_env = {"PYTHONPATH": f"{root}/clients/python"}
 class TypeScriptPackage:
     """A copy of the compiled clients/typescript in the directory `work`."""
 
-    def __init__(self, work):
-        compiled = build / "tests/programs/typescript"
+    def __init__(self, work, compiled=build / "tests/programs/typescript"):
         if not (compiled / "dist").is_dir():
             pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
         self.path = shutil.copytree(compiled, f"{work}/typescript", symlinks=True)

@@ -16,6 +16,7 @@ after the first 8 has an idempotency key, and therefore uses HTTP. A driver prin
     session ID    after the first reply, and at the end"""
 
 import contextlib
+import dataclasses
 import http.client
 import os
 import ssl
@@ -25,9 +26,9 @@ from pathlib import Path
 
 import pytest
 
-from client_packages import TypeScriptPackage, python_env
+from client_packages import TypeScriptPackage
 from node import Process, capture, free_ports, run, timeout_s
-from programs import bank, bank_client, bank_second, root, scenario_client
+from programs import bank, bank_client, bank_second, build, root, scenario_client
 from scenario_browser import BrowserDriver
 from support import for_loopback, run_json, serve, write_certificate
 from tokens import Issuer, accepts_signed_tokens
@@ -36,13 +37,25 @@ http_port, admin_port = 8080, 7171
 short_lifetime_s = 5
 
 
+@dataclasses.dataclass
+class Programs:
+    """The first release of the cluster, and the drivers. earlier_version_test.py takes them from another checkout."""
+
+    bank: str = bank
+    cpp_driver: str = bank_client
+    c_driver: str = scenario_client
+    python_driver: str = f"{root}/tests/programs/bank_clients/scenario_client.py"
+    python_path: str = f"{root}/clients/python"
+    typescript: Path = build / "tests/programs/typescript"
+
+
 class Scenario:
-    def __init__(self, work, new_cluster):
-        self.work, self.drivers = work, {}
+    def __init__(self, work, new_cluster, programs):
+        self.work, self.programs, self.drivers = work, programs, {}
         self.authority, self.token_file = f"{work}/node.pem", f"{work}/token"
         self.page_port = free_ports(1)[0]
         self.skipped = []  # The parts that need a library which the build lacks.
-        self.issuer = Issuer(f"{work}/issuer") if accepts_signed_tokens(bank) else None
+        self.issuer = Issuer(f"{work}/issuer") if accepts_signed_tokens(programs.bank) else None
         token_settings = self._create_tokens()
         write_certificate(f"{work}/node", "node", *for_loopback)
         self.client_settings = token_settings | {
@@ -68,7 +81,7 @@ class Scenario:
 
     def _start_cluster(self, new_cluster):
         os.mkdir(releases := f"{self.work}/releases")
-        os.symlink(bank, f"{releases}/bank-1")
+        os.symlink(self.programs.bank, f"{releases}/bank-1")
         os.symlink(bank_second, f"{releases}/bank-2")
         settings = self.client_settings | {"cluster.election_ms": 300, "node.releases": releases}
         # A client gives up an idle session after half this time, and a driver is idle while it waits for a slower one.
@@ -87,24 +100,25 @@ class Scenario:
             return connection.getresponse().status != http.HTTPStatus.NOT_IMPLEMENTED
 
     def start_drivers(self, stack):
-        python = sys.executable, f"{root}/tests/programs/bank_clients/scenario_client.py"
+        python = sys.executable, self.programs.python_driver
+        env = {"PYTHONPATH": self.programs.python_path, "NODE_EXTRA_CA_CERTS": self.authority}
         urls = [f"https://{self.cluster.network.address(i, http_port)}" for i in range(3)]
 
         def process(*command):
-            return lambda *more: Process(*command, *more, env=python_env | {"NODE_EXTRA_CA_CERTS": self.authority})
+            return lambda *more: Process(*command, *more, env=env)
 
         starters = {}
         if self._serves_websocket():
-            package = TypeScriptPackage(self.work)
+            package = TypeScriptPackage(self.work, self.programs.typescript)
             starters["Chromium"] = lambda *more: BrowserDriver(package, self.page_port, urls[0], *more)
-            starters["Node"] = process("node", package.compile("scenario", bank), urls[1])
+            starters["Node"] = process("node", package.compile("scenario", self.programs.bank), urls[1])
         else:
             self.skipped.append("the TypeScript clients, because the programs were built without wslay")
         starters |= {
             "Python": process(*python, "blocking", urls[2]),
             "asyncio": process(*python, "asyncio", urls[0]),
-            "C++": process(bank_client, "scenario", str(self.cluster.port(1))),
-            "C": process(scenario_client, self.cluster.address(2)),
+            "C++": process(self.programs.cpp_driver, "scenario", str(self.cluster.port(1))),
+            "C": process(self.programs.c_driver, self.cluster.address(2)),
         }
         for number, (name, start) in enumerate(starters.items(), 1):
             driver = start(str(16 * number), str(len(starters)), self.authority, self.token_file)
@@ -231,14 +245,12 @@ def check(scenario, outputs):
     print(f"each client made {deposits} deposits and saw {len(events)} events")
 
 
-def test_clients_survive_every_fault(work, new_cluster, rounds):
-    scenario = Scenario(work, new_cluster)
+def run_scenario(scenario, faults):
     # Only an actor that exists can be watched. The branch hides the postings of this other client from the drivers.
     for message in "bank.Deposit", "bank.Withdraw":
         scenario.ask("send", message, '{"account": 1600, "amount": 1}', subject="founder")
-    faults = [*[kill_leader] * rounds, freeze_leader, upgrade, reuse_address]
     if scenario.issuer:
-        faults.insert(0, expire_tokens)
+        faults = [expire_tokens, *faults]
         scenario.publish(scenario.issuer.token("customer", expires_in=-1))
     else:
         scenario.publish(scenario.tokens["customer"])
@@ -253,3 +265,8 @@ def test_clients_survive_every_fault(work, new_cluster, rounds):
         check(scenario, {name: driver.finish() for name, driver in scenario.drivers.items()})
     if scenario.skipped:
         pytest.skip("the scenario passed without " + ", and without ".join(scenario.skipped))
+
+
+def test_clients_survive_every_fault(work, new_cluster, rounds):
+    faults = [*[kill_leader] * rounds, freeze_leader, upgrade, reuse_address]
+    run_scenario(Scenario(work, new_cluster, Programs()), faults)

@@ -54,12 +54,13 @@ def test_restart_balances_equally_busy_actors(work, idle_checkpoints, end):
     data = work + "/data"
     for executors in 1, 2, 4, 8:
         with serve(echo, data, "--executors", str(executors)) as node:
-            if end == "kill after a snapshot":
-                node.post("/snapshot")
             relay(node, busy_keys * 5)
             assert messages(node) == [5 * 16 / executors] * executors
             if executors == 4:
                 node.wait_log("the busiest of 4 executors has 25% of the earlier handlers")
+            if end == "kill after a snapshot":
+                node.post("/snapshot")
+                node.wait_log("saved snapshot")
             if end.startswith("stop"):
                 node.stop()
             else:

@@ -154,7 +154,7 @@ TEST_CASE("every request runs once despite retries and power cuts") {
 }
 
 TEST_CASE("a client tolerates replies that arrive after its session has expired") {
-  require_scenario(52, [](std::uint64_t seed) {
+  require_scenario(63, [](std::uint64_t seed) {
     Campaign campaign(seed);
     campaign.slow_down_disk();
     return campaign.run().late_replies > 0;
@@ -162,7 +162,7 @@ TEST_CASE("a client tolerates replies that arrive after its session has expired"
 }
 
 TEST_CASE("a disconnected test client does not read the replies of a client that reuses its connection id") {
-  require_scenario(153, [](std::uint64_t seed) { return Campaign(seed).run().replies_on_reused_id > 0; });
+  require_scenario(160, [](std::uint64_t seed) { return Campaign(seed).run().replies_on_reused_id > 0; });
 }
 
 TEST_CASE("a client still reads data that the node sent just before closing the connection") {

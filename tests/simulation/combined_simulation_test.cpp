@@ -418,7 +418,6 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
   const std::int64_t early_saves = totals["early_saves"];
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
   if (!has[compaction]) CHECK(totals["early_saves"] == early_saves);
-  if (has[standalone] && linked.drain_time > 60s) ++totals["slow_drains"];
   if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
   for (std::size_t group = 0; group != 2; ++group) {
     sites[group].check_clients(totals);
@@ -513,19 +512,28 @@ TEST_CASE("the guarantees hold when features meet") {
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 
-/// Checks one seed, without WebSockets and the features after them. Returns true if the run's total `count` is not 0.
-bool has_occurred(std::uint64_t seed, const char* count) {
-  Totals totals;
-  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
-  return totals[count] != 0;
-}
-
 TEST_CASE("a standalone node catches up with a clock jump") {
-  CHECK(has_occurred(1487, "slow_drains"));
+  constexpr std::chrono::nanoseconds jump = 10min;
+  LinkedGroups linked(1, 0ms, 1, {.groups = {GroupSetup(), GroupSetup{.size = 0}}});
+  SimulatedMembers& cluster = linked.groups[0];
+  linked.groups[1].oracle().disable_state_checks();  // The final replay compares its hashes.
+  REQUIRE(linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; }));
+
+  // The cluster follows its wrong clocks after 5 s. Its calls then wait for the time of the standalone node.
+  for (std::uint32_t i = 0; i != cluster.size(); ++i) cluster.set_clock(i, jump.count(), 0);
+  linked.run_for(7s);
+  for (std::uint32_t i = 0; i != cluster.size(); ++i) cluster.reset_clock(i);
+  linked.align_clocks();
+  linked.drain();
+  CHECK(linked.violation() == "");
+  CHECK(linked.drain_time > 60s);
 }
 
 TEST_CASE("a learner that outlives a loss is replaced") {
-  CHECK(has_occurred(2795, "replaced_learners"));
+  constexpr std::uint64_t seed = 2795;
+  Totals totals;
+  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
+  CHECK(totals["replaced_learners"] != 0);
 }
 
 TEST_CASE("an erased member does not send an old reply to a new connection") {

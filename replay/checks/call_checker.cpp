@@ -11,6 +11,9 @@
 namespace lockstep {
 namespace {
 
+constexpr const char* too_many_call_sites =
+    "made allowed calls from too many places to check the rest; divide the work among messages";
+
 /// Returns true for a function whose calls cannot affect a handler's result.
 bool is_exempt_function(const std::string& name) {
   static constexpr std::array allocators{"aligned_alloc", "calloc",   "cfree",          "free",
@@ -115,22 +118,22 @@ void CallChecker::leave() {
   for (const bool is_named : {true, false})
     for (const LoggedCall& call : calls)
       if (!finding_ && (call.name != nullptr) == is_named) finding_ = check(call);
-  if (!finding_ && calls.size() == CallLog::capacity)
-    finding_ = describe("made allowed calls from too many places to check the rest; divide the work among messages");
+  if (!finding_ && calls.size() == CallLog::capacity) finding_ = describe(too_many_call_sites);
 }
 
 std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
   const std::string name = call.name != nullptr ? call.name : std::to_string(call.number);
   std::vector<std::string> backtrace;
   const Site* origin = nullptr;
-  for (const std::uintptr_t address : call.stack) {
-    if (address == 0) break;
-    const Site& site = site_at(address);
-    if (site.is_exempt) return std::nullopt;
-    if (origin == nullptr && site.caller) {
-      if (is_allowed(name, site)) return std::nullopt;
-      origin = &site;
+  for (std::size_t frame = 0; frame != call.stack.size() && call.stack[frame] != 0; ++frame) {
+    const Site& site = site_at(call.stack[frame]);
+    const bool is_origin = origin == nullptr && site.caller;
+    if (site.is_exempt || (is_origin && is_allowed(name, site))) {
+      // A frame can excuse only the calls that have it.
+      if (frame >= call.common_frames) return describe(too_many_call_sites);
+      return std::nullopt;
     }
+    if (is_origin) origin = &site;
     backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
     if (site.is_host || site.enters_hosted) break;
   }

@@ -25,6 +25,10 @@ namespace doctest {
   return access("/proc/self/status", R_OK) == 0;
 }
 
+[[gnu::noinline]] void call_back(bool (*callback)()) {
+  CHECK(callback());
+}
+
 }  // namespace doctest
 
 namespace timed_library {
@@ -135,6 +139,29 @@ TEST_CASE("an exemption allows one call of one library, and hides no other") {
     timed_library::profile(8);
     CHECK(reads_steady_clock());
   });
+}
+
+/// Calls reads_steady_clock() through `depth` further frames.
+template <int depth>
+[[gnu::noinline]] bool reads_clock_indirectly() {
+  if constexpr (depth == 0) {
+    CHECK(reads_steady_clock());
+  } else {
+    CHECK(reads_clock_indirectly<depth - 1>());
+  }
+  return true;
+}
+
+template <int depth>
+void read_clock_with_and_without_exemption() {
+  timed_library::profile(8);
+  doctest::call_back(reads_clock_indirectly<depth>);
+  CHECK(reads_clock_indirectly<depth>());
+}
+
+TEST_CASE("in a long log, an allowed call does not hide a forbidden one with the same innermost frames") {
+  require_failure("(clock_gettime)", read_clock_with_and_without_exemption<1>);
+  CHECK(failures_of(read_clock_with_and_without_exemption<16>).contains("from too many places"));
 }
 
 TEST_CASE("a forbidden call fails a query, unless the check is off") {

@@ -103,6 +103,7 @@ void capture_stack(std::span<std::uintptr_t> stack, std::uintptr_t resume_at) {
 
 void CallLog::start() {
   count_ = 0;
+  compared_frames_ = LoggedCall::max_frames;
   started_call_log = this;
 }
 
@@ -116,14 +117,26 @@ void CallLog::add(LoggedCall call, std::uintptr_t resume_at) {
   CallLog* const self = std::exchange(started_call_log, nullptr);
   if (self == nullptr || self->count_ == self->calls_.size()) return;
   capture_stack(call.stack, resume_at);
+  self->merge_or_append(call);
   // An allowed call can be reached on any number of paths, which must leave room for a forbidden one.
-  const std::size_t depth = self->count_ < capacity / 3 ? call.stack.size() : 2;
-  const auto is_same = [&](const LoggedCall& other) {
-    return other.name == call.name && other.number == call.number &&
-           std::ranges::equal(std::span(other.stack).first(depth), std::span(call.stack).first(depth));
-  };
-  if (std::ranges::none_of(std::span(self->calls_).first(self->count_), is_same)) self->calls_[self->count_++] = call;
+  while (self->count_ == capacity && self->compared_frames_ != 0) {
+    --self->compared_frames_;
+    self->count_ = 0;
+    for (const LoggedCall& each : self->calls_) self->merge_or_append(each);
+  }
   started_call_log = self;
+}
+
+void CallLog::merge_or_append(const LoggedCall& call) {
+  for (LoggedCall& other : std::span(calls_).first(count_)) {
+    if (other.name != call.name || other.number != call.number) continue;
+    const auto difference = std::ranges::mismatch(call.stack, other.stack);
+    const auto equal_frames = static_cast<std::size_t>(difference.in1 - call.stack.begin());
+    if (equal_frames < compared_frames_) continue;
+    other.common_frames = std::min({other.common_frames, call.common_frames, equal_frames});
+    return;
+  }
+  calls_[count_++] = call;
 }
 
 void log_library_calls() {

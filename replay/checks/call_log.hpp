@@ -13,10 +13,15 @@ namespace lockstep {
 enum class CallKind : std::uint8_t { clock, entropy, environment, file, thread, system };
 
 struct LoggedCall {
+  static constexpr std::size_t max_frames = 64;
+
   CallKind kind = CallKind::system;
-  const char* name = nullptr;              ///< Null for a system call that is known only by its number.
-  long number = 0;                         ///< The system call number, if any.
-  std::array<std::uintptr_t, 64> stack{};  ///< Addresses of the call sites, innermost first. Unused entries are 0.
+  const char* name = nullptr;  ///< Null for a system call that is known only by its number.
+  long number = 0;             ///< The system call number, if any.
+  /// Addresses of the call sites, innermost first. Unused entries are 0.
+  std::array<std::uintptr_t, max_frames> stack{};
+  /// An entry can stand for several calls. Their stacks have this many innermost frames in common.
+  std::size_t common_frames = max_frames;
 };
 
 class CallLog {
@@ -26,7 +31,7 @@ class CallLog {
   /// Starts an empty log for the calling thread.
   void start();
   /// Returns the calls since start(). Repeated calls with the same stack appear once. In a long log, so do calls
-  /// with the same two innermost frames. A log of `capacity` calls may be incomplete.
+  /// with the same innermost frames. A log of `capacity` calls may be incomplete.
   std::span<const LoggedCall> stop();
 
   /// Adds `call` to the thread's log, if one is started. The recorded backtrace starts at the frame whose return
@@ -34,8 +39,11 @@ class CallLog {
   static void add(LoggedCall call, std::uintptr_t resume_at);
 
  private:
+  void merge_or_append(const LoggedCall& call);
+
   std::array<LoggedCall, capacity> calls_;
   std::size_t count_ = 0;
+  std::size_t compared_frames_ = LoggedCall::max_frames;
 };
 
 /// Intercepts a fixed list of library functions, so that calls to them are logged. Some of them, such as

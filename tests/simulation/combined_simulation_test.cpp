@@ -141,6 +141,9 @@ class Subscriber {
     if (!connection_.is_open() && linked_.below(100) == 0) subscribe();
     for (const ReadFrame& received : connection_.read()) {
       if (received.header.message_type != message_id<regions::Credited>) continue;
+      if (received.header.kind != FrameKind::stream_item)
+        return members_.oracle().report_violation(invariant::results_are_final,
+                                                  "a subscriber got the reply to another client's request");
       std::uint64_t digest = 0;
       std::memcpy(&digest, received.payload.data() + sizeof(wire::StreamItem), sizeof digest);
       (received.header.request == name_id("outbox") ? results_.held : results_.acknowledged).insert(digest);

@@ -18,12 +18,13 @@ class BackupRun(Process):
 
     def wait_for_seq(self, seq):
         """Waits until the backup can restore up to `seq`."""
+        self.wait(f"the backup has seq {seq}", lambda: restorable_seq(self.program, self.location) >= seq)
 
-        def has_seq():
-            status = capture(self.program, "backup", "status", self.location).stdout
-            return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1) >= seq
 
-        self.wait(f"the backup has seq {seq}", has_seq)
+def restorable_seq(program, location):
+    """Returns the last seq that the backup can restore, or -1."""
+    status = capture(program, "backup", "status", location).stdout
+    return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1)
 
 
 def end_of(program, data):

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from backups import end_of, restorable_seq
 from node import capture, wait_until
 from programs import ledgers, root
 
@@ -100,11 +101,16 @@ def upgrade():
 
 
 def back_up():
+    last_seq = max(end_of("lockstep", f"/var/lib/{name}/data")["seq"] for name in members)
     Path("rclone.conf").write_text("[store]\ntype = alias\nremote = /var/lib/bank-backup\n")
     sh(f"""install -D -m 600 -t /etc/bank-backup rclone.conf backup.token authority.pem
         sed '/^DynamicUser/a StateDirectory=bank-backup' {examples}/bank-backup.service >/etc/systemd/system/bank-backup.service
         systemctl enable --now bank-backup""")
-    wait("the backup can restore", "lockstep backup status /var/lib/bank-backup/bucket/bank")
+    wait_until(
+        "the backup has the last deposit",
+        lambda: restorable_seq("lockstep", "/var/lib/bank-backup/bucket/bank") >= last_seq,
+        max_interval_s=5,
+    )
     sh("systemctl stop bank-backup; cp -r /var/lib/bank-backup/bucket/bank /srv/backup; chown -R bank1 /srv/backup")
 
 

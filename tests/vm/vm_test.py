@@ -53,7 +53,7 @@ def run_guest(name, kernel, cpus, programs, script):
         -serial stdio -serial file:images/{log.name}"""
     for _ in range(5):
         console = subprocess.check_output(
-            [*command.split(), "-append", kernel_options], stdin=subprocess.DEVNULL, errors="replace", timeout=3000
+            [*command.split(), "-append", kernel_options], stdin=subprocess.DEVNULL, errors="replace", timeout=6000
         )
         print(console)
         # While Linux patches its own code, another emulated CPU can run a stale breakpoint instruction.
@@ -87,5 +87,6 @@ def test_systemd():
 
 def test_memory():
     # Only the root cgroup may have both processes and children with limits.
-    script = "echo $$ >/sys/fs/cgroup/cgroup.procs; pytest tests/end_to_end/cluster/memory_test.py"
+    # An emulated CPU on a busy host needs over ten minutes for a dry run, which converts millions of accounts.
+    script = "echo $$ >/sys/fs/cgroup/cgroup.procs; TEST_TIMEOUT_S=2400 pytest tests/end_to_end/cluster/memory_test.py"
     run_guest("memory", "6.12", 2, [*ledgers[1:], lockstep], script)

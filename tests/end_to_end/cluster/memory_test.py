@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, Redis, run
+from node import Process, Redis, run, timeout_s
 from programs import ledgers, lockstep
 from support import fails, run_json
 
@@ -100,7 +100,8 @@ def fill(cluster, is_enough):
 
 
 def dry_run(cluster):
-    return lockstep, "upgrade", "3", "--dry-run", "--admin", ",".join(cluster.admins())
+    options = "--dry-run", "--timeout-ms", str(1000 * timeout_s)
+    return lockstep, "upgrade", "3", *options, "--admin", ",".join(cluster.admins())
 
 
 def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):

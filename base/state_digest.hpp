@@ -83,8 +83,7 @@ inline constexpr auto nh_keys = [] {
 /// Returns the weight of a page: an output of the generator wyrand, made odd. Page 0 has the weight 1.
 [[nodiscard]] constexpr std::uint64_t page_weight(std::uint64_t page) {
   const std::uint64_t state = page * 0xA0761D6478BD642FU;
-  const HashSum product = HashSum{state} * (state ^ 0xE7037ED1A0B428DBU);
-  return (static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64U)) | 1U;
+  return fold_multiply(state, state ^ 0xE7037ED1A0B428DBU) | 1U;
 }
 
 /// Returns the sum of the terms of `bytes`, which start at byte `offset` of a page and end inside it. `offset` is a

@@ -20,8 +20,7 @@ namespace lockstep {
 /// with some common strides would use few shards.
 [[nodiscard]] constexpr std::uint32_t shard_of(const ShortAddress& address, std::uint32_t shards) {
   const std::uint64_t weyl = (address.key + address.type) * 0x9E3779B97F4A7C15U;
-  const HashSum square = HashSum{weyl} * weyl;
-  const std::uint64_t hash = static_cast<std::uint64_t>(square) ^ static_cast<std::uint64_t>(square >> 64U);
+  const std::uint64_t hash = fold_multiply(weyl, weyl);
   return static_cast<std::uint32_t>(HashSum{hash} * shards >> 64U);
 }
 

@@ -59,8 +59,7 @@ class KeyedHash {
  public:
   explicit KeyedHash(const HashSecret& secret);
   [[nodiscard]] std::uint64_t operator()(std::uint64_t first, std::uint64_t second = 0) const {
-    const HashSum product = HashSum{first + key_[0]} * (second + key_[1]);  // NH; see base/state_digest.hpp.
-    const auto folded = static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64U);
+    const std::uint64_t folded = fold_multiply(first + key_[0], second + key_[1]);  // NH; see base/state_digest.hpp.
     return folded * key_[2] >> 32U;  // Multiply-shift (Dietzfelbinger et al., 1997).
   }
 

@@ -26,13 +26,6 @@
 
 namespace lockstep::detail {
 
-/// XORs the halves of a 128-bit product. This is the mixing step of wyhash: https://github.com/wangyi-fudan/wyhash.
-[[nodiscard]] constexpr std::uint64_t fold_multiply(std::uint64_t a, std::uint64_t b) {
-  __extension__ using Wide = unsigned __int128;
-  const Wide product = static_cast<Wide>(a) * b;
-  return static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64);
-}
-
 [[nodiscard]] constexpr std::uint64_t hash_word(std::uint64_t word, std::uint64_t seed) {
   return fold_multiply(word ^ 0x9E3779B97F4A7C15ULL, seed ^ 0xE7037ED1A0B428DBULL);
 }

@@ -36,14 +36,25 @@ static_assert(sizeof(Digest) == 16);
 [[nodiscard]] Digest xxh3_128(std::span<const std::byte> bytes, std::uint64_t seed = 0);
 [[nodiscard]] std::uint64_t xxh3_64(std::span<const std::byte> bytes, std::uint64_t seed = 0);
 
+/// XORs the halves of a 128-bit product. This is the mixing step of wyhash: https://github.com/wangyi-fudan/wyhash.
+[[nodiscard, gnu::always_inline]] constexpr std::uint64_t fold_multiply(std::uint64_t a, std::uint64_t b) {
+#ifdef __x86_64__
+  // In a large function, g++ 12 would pass the product through the stack.
+  if !consteval {
+    std::uint64_t high = 0;
+    asm("mul %[b]" : "+a"(a), "=d"(high) : [b] "r"(b) : "cc");
+    return a ^ high;
+  }
+#endif
+  const HashSum product = HashSum{a} * b;
+  return static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64U);
+}
+
 /// Computes xxh3_64() of two words inline, for hot paths. The XOR constants derive from XXH3's default secret.
 [[nodiscard]] constexpr std::uint64_t xxh3_64_of(std::uint64_t first, std::uint64_t second) {
-  __extension__ using Wide = unsigned __int128;
   const std::uint64_t low = first ^ 0x6782737BEA4239B9ULL;
   const std::uint64_t high = second ^ 0xAF56BC3B0996523AULL;
-  const Wide product = Wide{low} * high;
-  std::uint64_t hash = 16 + __builtin_bswap64(low) + high +
-                       (static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64));
+  std::uint64_t hash = 16 + __builtin_bswap64(low) + high + fold_multiply(low, high);
   hash = (hash ^ hash >> 37) * 0x165667919E3779F9ULL;
   return hash ^ hash >> 32;
 }

@@ -17,7 +17,7 @@ namespace lockstep {
 /// A counter with one writer and any number of readers. An update is a relaxed load and store.
 class Counter {
  public:
-  void add(std::uint64_t by = 1) { set(value_.load(std::memory_order_relaxed) + by); }
+  [[gnu::always_inline]] void add(std::uint64_t by = 1) { set(value_.load(std::memory_order_relaxed) + by); }
   void set(std::uint64_t value) { value_.store(value, std::memory_order_relaxed); }
   [[nodiscard]] std::uint64_t value() const { return value_.load(std::memory_order_relaxed); }
 

@@ -26,7 +26,11 @@ class ExceptionState {
     void* caught;
     unsigned uncaught;
   };
-  static Globals& current() { return *reinterpret_cast<Globals*>(abi::__cxa_get_globals()); }
+  static Globals& current() {
+    static constinit thread_local Globals* globals = nullptr;  // Saves two calls into shared libraries for each batch.
+    if (globals == nullptr) globals = reinterpret_cast<Globals*>(abi::__cxa_get_globals());
+    return *globals;
+  }
 
   Globals saved_;
 };

@@ -35,17 +35,29 @@ Digest hash_sector(std::span<const std::byte> bytes) {
   return {hash.low64, hash.high64};
 }
 
-}  // namespace
+/// Returns `digest` extended by the sector with this number.
+Digest add_sector(const Digest& digest, std::span<const std::byte> sector, std::size_t number,
+                  std::span<std::uint32_t> sector_hashes) {
+  const Digest pair[] = {digest, hash_sector(sector)};
+  if (!sector_hashes.empty()) sector_hashes[number] = static_cast<std::uint32_t>(pair[1].low);
+  return hash_object(pair);
+}
 
-[[gnu::flatten]] Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes) {
+[[gnu::noinline, gnu::flatten]] Digest hash_sectors(std::span<const std::byte> payload,
+                                                    std::span<std::uint32_t> sector_hashes) {
   Digest digest;
   for (std::size_t i = 0; i < sector_count(payload.size()); ++i) {
     const auto rest = payload.subspan(i * 4096);
-    const Digest pair[] = {digest, hash_sector(rest.first(std::min<std::size_t>(rest.size(), 4096)))};
-    if (!sector_hashes.empty()) sector_hashes[i] = static_cast<std::uint32_t>(pair[1].low);
-    digest = hash_object(pair);
+    digest = add_sector(digest, rest.first(std::min<std::size_t>(rest.size(), 4096)), i, sector_hashes);
   }
   return digest;
+}
+
+}  // namespace
+
+[[gnu::flatten]] Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes) {
+  if (sector_count(payload.size()) == 1) return add_sector({}, payload, 0, sector_hashes);
+  return hash_sectors(payload, sector_hashes);
 }
 
 Digest batch_chain(const BatchHeader& header) {

@@ -145,7 +145,7 @@ class RecordCursor {
   return only_record == no_op || only_record == checkpoint || only_record == freeze || only_record == activate ||
          only_record == abandon;
 }
-[[nodiscard]] inline bool is_quiet(const BatchView& batch) {
+[[nodiscard, gnu::always_inline]] inline bool is_quiet(const BatchView& batch) {
   if (batch.header->schema_id != 0 || batch.header->record_count != 1) return false;
   const auto record = RecordCursor(batch.payload).next();
   return record && is_quiet(record->header->kind);

@@ -129,7 +129,7 @@ bool AppendSender::needs_heartbeat(const Stream& stream) const {
 }
 
 /// Returns the index up to which the stream may send batches now.
-Index AppendSender::sendable_end(const Stream& stream, Index match_index) const {
+[[gnu::always_inline]] inline Index AppendSender::sendable_end(const Stream& stream, Index match_index) const {
   const Index end = std::min(context_.engine.status().last_index, log_end_);
   // A peer that has rejected a stream may drop the next one too, so it gets one request until it acknowledges a batch.
   const bool is_probing = stream.ambiguous_until_ms != 0 && match_index <= stream.start;
@@ -191,7 +191,8 @@ bool AppendSender::is_request_full() const {
 }
 
 /// Returns the batch of a Raft entry. The view is valid until the stream asks for another batch.
-std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const consensus::Entry& entry) {
+[[gnu::always_inline]] inline std::optional<BatchView> AppendSender::find(Stream& stream, Index index,
+                                                                          const consensus::Entry& entry) {
   std::optional<BatchView> found = context_.no_ops.empty() ? std::nullopt : context_.no_ops.find(index);
   if (!found && is_in_pool(index)) found = context_.pool.view(index);
   if (!found) found = read(stream, index, entry.term);

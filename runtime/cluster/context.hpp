@@ -59,8 +59,8 @@ class RunState {
     leadership_.sequencing.store(false, std::memory_order_relaxed);
   }
 
-  [[nodiscard]] bool is_working() const { return started_ && !has_ended(); }
-  [[nodiscard]] bool has_ended() const { return failed() || wants_reopening(); }
+  [[nodiscard, gnu::always_inline]] bool is_working() const { return started_ && !has_ended(); }
+  [[nodiscard, gnu::always_inline]] bool has_ended() const { return failed() || wants_reopening(); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
   [[nodiscard]] bool wants_reopening() const { return wants_reopening_.load(std::memory_order_acquire); }
   /// Returns the error. Valid once failed() is true.

@@ -57,7 +57,7 @@ class LogAppender {
   /// Returns the appends that became as durable as configured since the last call. The caller must report them to the
   /// engine.
   [[nodiscard]] DurableAppends take_durable();
-  [[nodiscard]] bool has_durable() const {
+  [[nodiscard, gnu::always_inline]] bool has_durable() const {
     if (placed_.empty()) return false;
     const JournalWriter& writer = context_.writer;
     return placed_.front().last_index <= (placed_.front().needs_sync ? writer.durable_index() : writer.stored_index());

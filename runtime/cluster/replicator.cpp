@@ -138,7 +138,7 @@ inline bool Replicator::is_idle(const Now& now) {
   return true;
 }
 
-int Replicator::submit_sealed() {
+[[gnu::always_inline]] inline int Replicator::submit_sealed() {
   return appender_.has_unsubmitted() ? submit_to_engine() : 0;
 }
 

@@ -45,7 +45,7 @@ struct ServedBatches {
 /// Returns true if a checkpoint is taken at the end of this batch.
 [[nodiscard]] constexpr bool is_checkpoint(std::uint64_t first_seq, std::uint32_t record_count,
                                            std::uint64_t interval) {
-  return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;
+  return (first_seq - 1) % interval + record_count >= interval;
 }
 [[nodiscard]] inline bool is_checkpoint(const BatchView& batch, std::uint64_t interval) {
   if (is_quiet(batch) && (is_only(batch, RecordKind::checkpoint) || is_only(batch, RecordKind::freeze))) return true;

@@ -265,7 +265,8 @@ inline void EffectRouter::count_unpublished() {
 
 void EffectRouter::begin_batch(std::uint64_t batch) {
   batch_ = batch;
-  std::ranges::transform(options_.replies, starts_of(batch), &ByteRing::claimed_position);
+  std::ranges::transform(options_.replies, starts_of(batch),
+                         [](const ByteRing* ring) { return ring->claimed_position(); });
 }
 
 [[gnu::noinline]] void EffectRouter::release_held() {

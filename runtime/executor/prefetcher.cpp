@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/prefetcher.hpp"
 
+#include <numeric>
 #include <utility>
 
 namespace lockstep {
@@ -41,8 +42,6 @@ void Prefetcher::run() {
 }
 
 [[gnu::noinline]] void Prefetcher::follow_hints(std::span<const Message> messages) {
-  detail::Probe* active[std::tuple_size_v<decltype(probes_)>];
-  detail::Probe** active_end = active;
   detail::Probe* next = probes_.data();
   for (const Message& message : messages) {
     const Handler* const handler = application_.find(message.actor_type, message.message_type);
@@ -52,21 +51,22 @@ void Prefetcher::run() {
     const std::byte* const arena = message.memory->image(index).data();
     Arena::read_at(arena);
     const std::byte* const root = arena + sizeof(ArenaHeader) + sizeof(ActorHeader);
-    for (const detail::Probe* const end = handler->start_probes(root, message.payload, next); next != end; ++next) {
+    for (const detail::Probe* const end = handler->start_probes(root, message.payload, next); next != end; ++next)
       next->arena = arena;
-      *active_end++ = next;
-    }
   }
-  host_.metrics().followed_hints.add(static_cast<std::uint64_t>(active_end - active));
-  while (active_end != active) {
-    detail::Probe** kept_end = active;
-    for (detail::Probe* const probe : std::span(active, active_end)) {
+  detail::Probe* active[std::tuple_size_v<decltype(probes_)>];
+  auto count = static_cast<std::size_t>(next - probes_.data());
+  std::iota(active, active + count, probes_.data());
+  host_.metrics().followed_hints.add(count);
+  while (count != 0) {
+    std::size_t kept = 0;
+    for (detail::Probe* const probe : std::span(active, count)) {
       Arena::read_at(probe->arena);
       probe->advance(*probe);
-      *kept_end = probe;
-      kept_end += probe->advance != nullptr ? 1 : 0;
+      active[kept] = probe;
+      kept += probe->advance != nullptr ? 1 : 0;
     }
-    active_end = kept_end;
+    count = kept;
   }
 }
 

@@ -56,6 +56,17 @@ void append(std::string& output, std::span<const std::byte> bytes) {
   output.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
 }
 
+[[gnu::always_inline, gnu::flatten]] inline void append(std::string& output, const FrameHeader& header,
+                                                        std::span<const std::byte> payload) {
+  const std::size_t start = output.size();
+  const std::size_t end = start + sizeof header + payload.size();
+  output.resize_and_overwrite(end, [&](char* bytes, std::size_t) {
+    std::memcpy(bytes + start, &header, sizeof header);
+    if (!payload.empty()) std::memcpy(bytes + start + sizeof header, payload.data(), payload.size());
+    return end;
+  });
+}
+
 /// Removes the key from the end of a frame that has wire::flag_string_key. The key is empty if it is malformed.
 [[gnu::noinline]] Address take_string_key(const FrameHeader& header, std::span<const std::byte>& payload) {
   if (header.key > payload.size()) return {header.actor_type};
@@ -323,9 +334,7 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
   header.request = reply.request;
   header.message_type = reply.message_type;
   header.key = seq;
-  std::string& output = outbox_.open(connection);
-  append(output, header);
-  append(output, payload);
+  append(outbox_.open(connection), header, payload);
   return {reply.replies};
 }
 

@@ -37,7 +37,7 @@ std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte>
   for (std::size_t at = sizeof(AppendRequestBody); at + sizeof(EntryHead) <= body.size();) {
     EntryHead head;
     std::memcpy(&head, body.data() + at, sizeof head);
-    seed = xxh3_64(object_bytes(head), seed);
+    seed = xxh3_64(body.subspan(at, sizeof head), seed);
     at += entry_bytes(head.batch.payload_bytes);
   }
   return seed;
@@ -79,7 +79,7 @@ void write_install(const InstallRequest& request, std::string& output) {
 /// Builds one append_request frame in place in the output buffer.
 class AppendFrame {
  public:
-  AppendFrame(const AppendRequest& request, std::size_t entries_before, std::string& output)
+  [[gnu::flatten]] AppendFrame(const AppendRequest& request, std::size_t entries_before, std::string& output)
       : output_(output), start_(output.size()) {
     body_.term = request.term;
     body_.previous_index = request.previous_index + entries_before;

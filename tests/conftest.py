@@ -35,7 +35,7 @@ def pytest_configure():
         LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0",
         LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000",
         # A command gives up just before the harness does, so that a failure shows the command's own error.
-        LOCKSTEP_TIMEOUT_MS=str((timeout_s - 10) * 1000),
+        LOCKSTEP_TIMEOUT_MS=str(min(timeout_s - 10, 600) * 1000),
     )
 
     def remember(process):

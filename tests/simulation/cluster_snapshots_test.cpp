@@ -262,6 +262,37 @@ TEST_CASE("a member repairs an old segment that its start has skipped") {
   require_convergence(members, *cluster.clients);
 }
 
+TEST_CASE("a new member gets a snapshot if the leader has pruned only batch 1") {
+  ClusterWithHistory cluster(0, 0);
+  SimulatedMembers& members = cluster.members;
+  // A clean stop takes a snapshot, and the next start begins a segment.
+  const auto restart_all = [&] {
+    for (std::uint32_t i = 0; i < 3; ++i) {
+      REQUIRE(members.wait([&] { return members.poll_shutdown(i); }));
+      cluster.clients->on_member_crash(i);
+      members.stop(i);
+      members.start(i);
+    }
+  };
+  for (std::uint32_t i = 0; i < 3; ++i) members.isolate(i);
+  cluster.clients->run_for(100'000'000);
+  restart_all();
+  members.fabric().heal();
+  for (std::uint32_t i = 0; i < 3; ++i)
+    cluster.run_until([&] { return hard_state_of(members, i).snapshot_index == 1; });
+  restart_all();
+  cluster.run_until([&] { return have_pruned(members); });
+  require_convergence(members, *cluster.clients);
+  SimulatedNode& leader = members.at(members.leader().value());
+  REQUIRE(must(StoredHistory::read(leader.disk(), "/node")).first_index() == 2);
+
+  const std::uint32_t added = members.join();
+  const auto changer = leader.node().membership_changer();
+  REQUIRE(changer->post({cluster::MembershipRequest::Kind::add, added + 1, SimulatedMembers::address(added)}));
+  require_convergence(members, *cluster.clients);
+  CHECK(hard_state_of(members, added).snapshot_index > 1);
+}
+
 TEST_CASE("a new member gets a snapshot only if the log took long to execute") {
   for (const bool is_slow : {false, true}) {
     CAPTURE(is_slow);

@@ -67,8 +67,10 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
 Result<void> SnapshotRetention::finish(consensus::Update& update) {
   const KeptSnapshots& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
-  const consensus::Index first =
-      std::max({control_->catch_up_index, drop_before_, writer_.maintenance().first_index()});
+  consensus::Index first = std::max({control_->catch_up_index, drop_before_, writer_.maintenance().first_index()});
+  // The journal may prune the batch of the engine's first entry, which only anchors the next one. The engine would
+  // send entry 1 itself, however, and so would never offer the snapshot to a peer with an empty log.
+  if (named.previous_index == 1) first = std::max<consensus::Index>(first, 2);
   const consensus::Index trailing = std::min(named.index - std::min(first, named.index) + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   LOCKSTEP_TRY(context_.engine.snapshot_taken(context_.state.now_ms(), snapshot, trailing, update));

@@ -11,6 +11,7 @@
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "lockstep/group_link.hpp"
 #include "replay/core/replay_start.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 
@@ -50,7 +51,7 @@ struct ChangedRun final : RequestLog {
 
   void begin_delivery(const ObservedDelivery& observed) override {
     if (!original.skipped.empty() && original.skipped.extract(key_of(observed.delivery)))
-      observed.host.monitor().add_skip(observed.id);
+      observed.host.get().monitor().add_skip(observed.id);
   }
 
   OriginalRun& original;
@@ -255,8 +256,8 @@ class Restorer {
     const auto cluster_id = std::bit_cast<ClusterId>(generate_hash_secret());
     position_.index += 1;
     position_.chain = cluster_id;
-    for (const auto& [session, saved] : execution.sessions()) execution.executor(0).sessions().close(session);
-    execution.host(0).renew_streams(position_.index);
+    for (const auto& [session, saved] : execution.sessions()) execution.executor(0).get().sessions().close(session);
+    execution.host(0).get().renew_streams(position_.index);
     PosixDisk disk;
     LOCKSTEP_TRY(save(execution, disk, options_.to, cluster_id));
     LOCKSTEP_TRY(begin_journal_at(disk, options_.to, position_.index));

@@ -93,6 +93,8 @@ runtime_cold_sources = files(
   'executor/actor_metrics.cpp',
   'executor/aside_saver.cpp',
   'executor/compactor.cpp',
+  'executor/executor_handle.cpp',
+  'executor/host_handle.cpp',
   'executor/hosted_objects.cpp',
   'executor/snapshot_load.cpp',
   'executor/trap_reporter.cpp',

@@ -9,6 +9,7 @@
 #include "journal/testing/golden.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -3,8 +3,12 @@
 
 #include <algorithm>
 
+#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/snapshot_load.hpp"
+#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/queries/query_server.hpp"
 
 namespace lockstep {
 
@@ -17,15 +21,16 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
       due_(options.executors),
       done_(options.executors) {
   if (options.executors > 1 && application.has_sends())
-    message_rings_.emplace(options.executors, options.message_ring_bytes, genesis.message_bytes);
-  if (application.has_global_queries()) directory_.emplace(genesis, placement_);
+    message_rings_ =
+        std::make_unique<MessageRings>(options.executors, options.message_ring_bytes, genesis.message_bytes);
+  if (application.has_global_queries()) directory_ = std::make_unique<ActorDirectory>(genesis, placement_);
   for (std::uint32_t index = 0; index < options.executors; ++index) {
     Executor::Options executor{.application = &application,
                                .genesis = genesis,
                                .index = index,
                                .placement = &placement_,
                                .reply_store = &reply_store_,
-                               .message_rings = message_rings_ ? &*message_rings_ : nullptr,
+                               .message_rings = message_rings_.get(),
                                .collector = &collector_,
                                .due = &due_[index],
                                .monitor = {.skips = options.skips}};
@@ -33,10 +38,16 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
     executors_.push_back(std::make_unique<Executor>(executor));
     host(index).log_to(options.log);
     host(index).traps().report_to(options.traps);
-    QueryServer::Options server{.directory = directory_ ? &*directory_ : nullptr};
+    QueryServer::Options server{.directory = directory_.get()};
     if (options.queries != nullptr) server.queries.push_back(options.queries);
     query_servers_.push_back(std::make_unique<QueryServer>(*executors_.back(), server));
   }
+}
+
+InlineReplayer::~InlineReplayer() = default;
+
+HostHandle InlineReplayer::host(std::uint32_t executor) {
+  return HostHandle(executors_[executor]->host());
 }
 
 Result<void> InlineReplayer::restore(SnapshotReader& snapshot) {

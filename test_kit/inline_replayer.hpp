@@ -5,20 +5,29 @@
 
 #include <cstdint>
 #include <memory>
-#include <optional>
+#include <span>
 #include <vector>
 
 #include "journal/format/batch.hpp"
+#include "journal/format/skip.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/next_due.hpp"
 #include "runtime/core/placement.hpp"
-#include "runtime/executor/actor_messages.hpp"
-#include "runtime/executor/executor.hpp"
-#include "runtime/queries/query_server.hpp"
+#include "runtime/executor/host_handle.hpp"
+#include "runtime/executor/reply_store.hpp"
+#include "runtime/executor/shard_tables.hpp"
+#include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
+
+class ActorDirectory;
+class Executor;
+class MessageRings;
+class QueryServer;
+class TrapSink;
 
 class InlineReplayer {
  public:
@@ -33,6 +42,7 @@ class InlineReplayer {
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);
+  ~InlineReplayer();
 
   /// Loads a verified snapshot that has the same genesis. Call before the first batch.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
@@ -64,7 +74,7 @@ class InlineReplayer {
   }
 
   [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
-  [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
+  [[nodiscard]] HostHandle host(std::uint32_t executor);
   [[nodiscard]] QueryServer& query_server(std::uint32_t executor) { return *query_servers_[executor]; }
   /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
@@ -80,10 +90,10 @@ class InlineReplayer {
   Digest genesis_;
   Placement placement_;
   SharedReplyStore reply_store_;
-  std::optional<MessageRings> message_rings_;
+  std::unique_ptr<MessageRings> message_rings_;
   CheckpointCollector collector_;
   std::vector<NextDue> due_;
-  std::optional<ActorDirectory> directory_;
+  std::unique_ptr<ActorDirectory> directory_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<QueryServer>> query_servers_;
   std::vector<bool> done_;

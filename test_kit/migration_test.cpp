@@ -19,6 +19,8 @@
 #include "lockstep/test_kit.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/replayer.hpp"
+#include "runtime/executor/executor.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "runtime/memory/region.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_copy.hpp"
@@ -332,7 +334,7 @@ TEST_CASE("a kept copy migrates only the changed actors, and equals a migration 
     const auto switched = upgrade.switch_release();
     for (std::uint64_t key = 0; key < 30; key += 3) upgrade.send(ref<Item<2>>(key).address(), 100 * key);
     upgrade.run(*switched);
-    Scrubber& scrubber = switched->executor(0).scrubber();
+    Scrubber& scrubber = switched->executor(0).get().scrubber();
     scrubber.start(false);
     for (int step = 0; step < 50; ++step) scrubber.step(0);
     CHECK(scrubber.corrupt_pages() == 0);
@@ -362,8 +364,8 @@ TEST_CASE_FIXTURE(LiveUpgrade, "small actors are in shared memory once, and leav
   }
   const auto switched = switch_release();
   CHECK(shared_bytes() > 8000 * 2048);
-  switched->executor(0).scrubber().start(false);
-  for (int step = 0; step < 200; ++step) switched->executor(0).scrubber().step(0);
+  switched->executor(0).get().scrubber().start(false);
+  for (int step = 0; step < 200; ++step) switched->executor(0).get().scrubber().step(0);
   CHECK(shared_bytes() == 0);
 }
 
@@ -488,7 +490,7 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory gets huge pages, a
   const MemorySnapshot state = must(MemorySnapshot::copy_of(*start.snapshot));
   ReplayStart handover{start.genesis, must(state.reader()), start.position};
   const auto live = must(handover.execution(application<Large>(), *start.genesis, {.sparse_buffers = true}));
-  Scrubber& scrubber = live->executor(0).scrubber();
+  Scrubber& scrubber = live->executor(0).get().scrubber();
   scrubber.start(false);
   for (int step = 0; step < 200; ++step) scrubber.step(0);
   CHECK(mapped_mib("ShmemPmdMapped:") >= 20);

@@ -11,6 +11,10 @@
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "runtime/executor/executor.hpp"
+#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -42,7 +46,8 @@ Genesis genesis_of(const Application& application, const TestKitOptions& options
 /// the first run.
 std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
   std::deque<StackFiller> fillers;
-  for (const auto& executor : replayer.all_executors()) fillers.emplace_back(executor->host(), garbage_byte);
+  for (const auto& executor : replayer.all_executors())
+    fillers.emplace_back(HostHandle(executor->host()), garbage_byte);
   return fillers;
 }
 
@@ -259,8 +264,7 @@ void Simulation::check_invariants() {
   if (!invariants_ || has_violated_) return;
   invariants_->note_time(now_ns_);
   if (!violation_) violation_ = invariants_->check();
-  const bool is_idle =
-      node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).derived().stuck_calls().size() == 0;
+  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_calls().size() == 0;
   if (!violation_ && is_idle) violation_ = invariants_->check_idle();
   if (!violation_) return;
   has_violated_ = true;
@@ -275,7 +279,7 @@ void Simulation::check_invariants() {
 
 void Simulation::begin_delivery(const ObservedDelivery& observed) {
   if (observed.delivery.role == MessageRole::call && failing_calls_.extract(observed.delivery.message_type)) {
-    observed.host.monitor().add_skip(observed.id);
+    observed.host.get().monitor().add_skip(observed.id);
     skips_.push_back({observed.id});
     if (recorder_) or_fail_test(recorder_->add_skip(observed.id));
   }
@@ -289,7 +293,7 @@ void Simulation::end_delivery(const ObservedDelivery& observed, std::span<const 
   invariants_->note_commit(delivery);
   violation_ = invariants_->check();
   if (!violation_) return;
-  violating_handler_ = observed.host.invocation();
+  violating_handler_ = observed.host.get().invocation();
   violating_key_ = delivery.target.string_key;
   if (delivery.requester.is_none()) violating_handler_.cause_seq = 0;
 }
@@ -402,7 +406,7 @@ std::string Simulation::compare_with_rerun() {
 std::deque<HostedChecker> Simulation::evict_often(InlineReplayer& replayer) const {
   std::deque<HostedChecker> evictors;
   for (const auto& executor : replayer.all_executors())
-    if (hosted_checker_) evictors.emplace_back(executor->host(), HostedChecker::Options{.evicts = true});
+    if (hosted_checker_) evictors.emplace_back(HostHandle(executor->host()), HostedChecker::Options{.evicts = true});
   return evictors;
 }
 

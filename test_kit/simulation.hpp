@@ -24,6 +24,8 @@
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/observers.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "test_kit/journal_recorder.hpp"
 #include "test_kit/memory_journal.hpp"
 

@@ -17,6 +17,10 @@
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
+#include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "runtime/queries/stream_server.hpp"
 #include "test_kit/simulation.hpp"
 
@@ -298,7 +302,7 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
   const JournalPosition end = core_->journal.end();
   const StreamRead read{
       .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
-  StreamReader reader(core_->live->host(0), core_->live->query_server(0).runner());
+  StreamReader reader(core_->live->host(0).get(), core_->live->query_server(0).runner());
   StreamReader::Page page;
   core_->simulation.run_checked(
       [&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, Simulation::client); });
@@ -314,7 +318,7 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
 }
 
 void TestKitCore::abandon_stuck_calls() {
-  for (const StuckCall& call : core_->live->host(0).derived().stuck_calls().list(SIZE_MAX))
+  for (const StuckCall& call : core_->live->host(0).stuck_calls().list(SIZE_MAX))
     core_->journal.add_resolve(call.actor, std::to_underlying(call.id), control::Resolution::abandon,
                                core_->simulation.now_ns());
   core_->simulation.run_batch();
@@ -394,7 +398,7 @@ bool TestKitCore::expect_no_traps(TrapKind kind) {
 }
 
 bool TestKitCore::expect_no_stuck_calls() {
-  const std::size_t count = core_->live->host(0).derived().stuck_calls().size();
+  const std::size_t count = core_->live->host(0).stuck_calls().size();
   if (count != 0)
     core_->fail(fmt::format("lockstep test kit: expected no stuck calls, but got {}{}", count, core_->traps.note({})));
   return count == 0;

@@ -8,6 +8,7 @@
 
 #include "lockstep/map.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -13,6 +13,8 @@
 
 #include "base/temporary_directory.hpp"
 #include "lockstep/test_kit.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "test_kit/simulation.hpp"
 #include "test_messages_generated.h"
 
@@ -363,13 +365,13 @@ struct Nodes final : Simulation::Listener {
   /// Returns every actor's bytes, which include its timers and streams.
   std::map<Address, std::vector<std::byte>> images() {
     std::map<Address, std::vector<std::byte>> all;
-    ActorHost& host = simulation.node().host(0);
+    const HostHandle host = simulation.node().host(0);
     for (const std::uint32_t number : host.owned()) {
       const ShardMemory& memory = host.shard(number).memory;
       for (std::uint32_t index = 0; index < memory.arena_count(); ++index)
         all[memory.owner_of(index)].assign(memory.image(index).begin(), memory.image(index).end());
     }
-    CHECK(host.derived().index_entries().size() == all.size());
+    CHECK(host.get().derived().index_entries().size() == all.size());
     return all;
   }
 

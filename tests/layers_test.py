@@ -125,6 +125,35 @@ def test_tree():
     assert not wrong, "\n".join(wrong)
 
 
+def dependents_of(header, edges):
+    """Returns the files that include `header`, directly or not."""
+    found, pending = set(), {header}
+    while pending:
+        pending = {source for source, included in edges if included in pending} - found
+        found |= pending
+    return found
+
+
+def test_the_parts_of_the_executor_are_private():
+    """A change to a part recompiles the unit of each file that depends on it."""
+    edges = list(includes())
+    assert 0 < len(dependents_of("runtime/executor/compactor.hpp", edges)) <= 20
+
+    outside = (
+        "base/pch/",
+        "protocols/",
+        "replay/checks/",
+        "replay/debugger/",
+        "replay/export/",
+        "server/",
+        "tests/simulator/",
+        "tools/",
+    )
+    users = dependents_of("runtime/executor/actor_host.hpp", edges)
+    wrong = sorted(path for path in users if path.startswith(outside) and not path.endswith("_test.cpp"))
+    assert not wrong, "these files depend on actor_host.hpp; use host_handle.hpp or executor_handle.hpp"
+
+
 def test_prefetches_use_the_wrappers():
     """g++ can silently delete a bare __builtin_prefetch()."""
     sources = [source for folder in " ".join(LAYERS[""]).split() for source in (ROOT / folder).rglob("*.[ch]pp")]

@@ -22,6 +22,7 @@
 #include "replay/core/replay.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 
@@ -175,7 +176,7 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
   JournalReader reader = or_exit(JournalReader::open(disk, directory));
   Execution execution(workload.application, *genesis, {.executors = 1});
   std::optional<EvidenceRecorder> evidence;
-  if (with_evidence) evidence.emplace(execution.host(0), 64U << 20U, 0);
+  if (with_evidence) evidence.emplace(execution.host(0).get(), 64U << 20U, 0);
 
   CountingWindow window(workload);
   ReplaySettings settings;

@@ -92,7 +92,7 @@ void to_json(nlohmann::json& out, const ForbiddenCall& call) {
   if (call.seq) out["seq"] = *call.seq;
 }
 
-CallChecker::CallChecker(ActorHost& host) : ChainedObserver(host) {
+CallChecker::CallChecker(HostHandle host) : ChainedObserver(host) {
   log_library_calls();
 }
 

@@ -40,7 +40,7 @@ void to_json(nlohmann::json& out, const ForbiddenCall& call);
 
 class CallChecker final : public ChainedObserver {
  public:
-  explicit CallChecker(ActorHost& host);
+  explicit CallChecker(HostHandle host);
 
   [[nodiscard]] bool has_finding() const { return finding_.has_value(); }
   /// Returns the first forbidden call since the previous take_finding().

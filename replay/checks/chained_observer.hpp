@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/observers.hpp"
 
 namespace lockstep {
@@ -12,7 +12,7 @@ namespace lockstep {
 /// observer, if any. Destroy the observers of one host in reverse order of construction.
 class ChainedObserver : public InvocationObserver {
  public:
-  explicit ChainedObserver(ActorHost& host) : host_(host), next_(host.invocation_observer()) {
+  explicit ChainedObserver(HostHandle host) : host_(host), next_(host.invocation_observer()) {
     host.observe_invocations(this);
   }
   ChainedObserver(const ChainedObserver&) = delete;
@@ -65,7 +65,7 @@ class ChainedObserver : public InvocationObserver {
     end_hosted([&] { next_->after_rebuild(rebuild); });
   }
 
-  [[nodiscard]] ActorHost& observed_host() const { return host_; }
+  [[nodiscard]] HostHandle observed_host() const { return host_; }
 
  private:
   void suspend() {
@@ -108,7 +108,7 @@ class ChainedObserver : public InvocationObserver {
     if (next_ != nullptr) next_->on_write_event(arena, event, offset, bytes);
   }
 
-  ActorHost& host_;
+  HostHandle host_;
   InvocationObserver* next_;
   std::vector<Invocation> running_;
   std::vector<Address> hosted_;  // The actors of the running save and rebuild.

@@ -25,7 +25,7 @@ class HandlerHeap final : public ChainedObserver {
   /// Returns true if the heap was ever full. The program's allocator has then supplied the blocks.
   [[nodiscard]] static bool has_overflowed();
 
-  explicit HandlerHeap(ActorHost& host) : ChainedObserver(host) {}
+  explicit HandlerHeap(HostHandle host) : ChainedObserver(host) {}
 
  private:
   void enter(const Actor&, const Handler&, const Delivery&) override;

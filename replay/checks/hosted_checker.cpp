@@ -9,6 +9,7 @@
 #include "base/text.hpp"
 #include "journal/format/format.hpp"
 #include "lockstep/state_view.hpp"
+#include "runtime/executor/handler_environment.hpp"
 
 namespace lockstep {
 namespace {

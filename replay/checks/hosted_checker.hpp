@@ -44,7 +44,7 @@ class HostedChecker final : ChainedObserver {
     ChainedObserver* watcher = nullptr;  ///< Watches the code that the checks run. Must outlive the checker.
   };
 
-  HostedChecker(ActorHost& host, const Options& options) : ChainedObserver(host), options_(options) {}
+  HostedChecker(HostHandle host, const Options& options) : ChainedObserver(host), options_(options) {}
 
   /// Checks the actors that have run a handler or a query since their last full check. Call between batches.
   void finish();

@@ -14,6 +14,9 @@
 #include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/observers.hpp"
+#include "runtime/executor/participants.hpp"
 
 namespace lockstep {
 namespace {
@@ -52,7 +55,7 @@ bool has_committed(std::span<const std::byte> effects) {
   return effects.empty() || (*Effects{effects}).trap == TrapKind::none;
 }
 
-InvariantChecker::InvariantChecker(const Application& application, ActorHost& host)
+InvariantChecker::InvariantChecker(const Application& application, HostHandle host)
     : application_(application), host_(host) {
   static_cast<void>(scratch_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
   for (const std::uint32_t number : host.owned()) {

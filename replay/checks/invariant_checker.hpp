@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "replay/core/replayer.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
 
 namespace lockstep {
 
@@ -39,7 +39,7 @@ struct InvariantCount {
 class InvariantChecker final : private detail::ActorSource, private detail::InvariantSink {
  public:
   /// All actors that exist count as changed. `host` must own every shard, and have loaded every actor.
-  InvariantChecker(const Application& application, ActorHost& host);
+  InvariantChecker(const Application& application, HostHandle host);
 
   /// Call after each handler or transaction that commits.
   void note_commit(const Delivery& delivery);
@@ -88,7 +88,7 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   void failed(std::string_view name, std::string detail) override;
 
   const Application& application_;
-  ActorHost& host_;
+  HostHandle host_;
   mutable std::set<Address> actors_;  // Includes stopped actors until next() meets them.
   Changes changed_;
   Changes changed_since_idle_;

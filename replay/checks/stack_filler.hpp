@@ -16,7 +16,7 @@ inline constexpr std::uint8_t garbage_byte = 0xA5;
 /// runs. Create it after the ActorHost's other observers.
 class StackFiller final : ChainedObserver {
  public:
-  StackFiller(ActorHost& host, std::uint8_t fill) : ChainedObserver(host), fill_(fill) {}
+  StackFiller(HostHandle host, std::uint8_t fill) : ChainedObserver(host), fill_(fill) {}
 
  private:
   [[gnu::no_sanitize_address]] void prepare_stack() override {

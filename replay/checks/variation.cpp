@@ -50,7 +50,7 @@ std::vector<std::string> environment_for(std::string_view variation) {
 
 VariedConditions::VariedConditions(std::string_view variation, Execution& execution, bool hashes_hosted)
     : shortfall_(vary_process(variation)), varies_heap_(variation.starts_with("heap-")) {
-  const bool has_hosted = hashes_hosted && execution.host(0).application().has_hosted_objects();
+  const bool has_hosted = hashes_hosted && execution.application().has_hosted_objects();
   const bool rebuilds = variation == "rebuild";
   if (variation == "calls") {
     call_checker_.emplace(execution.host(0));

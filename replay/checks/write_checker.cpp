@@ -168,7 +168,7 @@ std::uint64_t ShadowImage::find_flag(std::uint64_t begin, std::uint64_t end, boo
   return flag == nullptr ? end : static_cast<std::uint64_t>(flag - declared_.data());
 }
 
-WriteChecker::WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watched)
+WriteChecker::WriteChecker(HostHandle host, std::optional<UntrackedWrite> watched)
     : host_(host), watched_(std::move(watched)) {
   host.observe_invocations(this);
 }

@@ -25,7 +25,7 @@
 
 #include "lockstep/detail/arena.hpp"
 #include "replay/debugger/store_watch.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/observers.hpp"
 
 namespace lockstep {
@@ -95,7 +95,7 @@ class WriteChecker final : private InvocationObserver {
   /// Observes `host`, which must outlive this object. To identify the invocation that made an untracked write, run the
   /// same input again with a new checker, and pass that write as `watched`. That checker uses a StoreWatch, so it
   /// must not run while a CallTraps object exists.
-  explicit WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watched = {});
+  explicit WriteChecker(HostHandle host, std::optional<UntrackedWrite> watched = {});
   ~WriteChecker() { host_.observe_invocations(nullptr); }
   WriteChecker(const WriteChecker&) = delete;
   WriteChecker& operator=(const WriteChecker&) = delete;
@@ -142,7 +142,7 @@ class WriteChecker final : private InvocationObserver {
   void look_up_owner();
   void report(std::optional<std::uint64_t> offset);
 
-  ActorHost& host_;
+  HostHandle host_;
   std::optional<UntrackedWrite> watched_;
   std::optional<UntrackedWrite> finding_;
   std::atomic<bool> has_finding_ = false;  // Relaxed, because finding_ is read only after the executor is joined.

@@ -8,6 +8,8 @@
 
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/test_kit.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_messages_generated.h"
 
@@ -219,7 +221,7 @@ struct Unchecked {
 
   Genesis genesis;
   InlineReplayer replayer{application<Careless>(), genesis, {}};
-  ActorHost& host = replayer.host(0);
+  ActorHost& host = replayer.host(0).get();
   MessageBuilder builder{4096};
   Address address = careless.address();
 };

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "lockstep/detail/saved_errno.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {
@@ -25,7 +26,8 @@ LazySnapshot::LazySnapshot(StoredActors actors, StructureCheck structure, Execut
     tables_entry += shard.arenas;
   }
   for (const SnapshotWakeup& wakeup : actors_.reader().wakeups()) {
-    const bool awaits_session = wakeup.session != 0 && execution.executor(0).sessions().find(wakeup.session) != nullptr;
+    const bool awaits_session =
+        wakeup.session != 0 && execution.executor(0).get().sessions().find(wakeup.session) != nullptr;
     (awaits_session ? by_session_ : by_deadline_).push_back(wakeup);
   }
   std::ranges::sort(by_deadline_, std::greater{}, &SnapshotWakeup::deadline_ns);
@@ -91,7 +93,8 @@ Result<void> LazySnapshot::read_into_host(std::size_t entry) {
   LOCKSTEP_TRY(actors_.read(entry, image));
   LOCKSTEP_TRY(structure_.check(arena, image));
   const auto [host, shard, index] = place_of(entry);
-  auto loaded = host.load_actor(shard, index, {arena.actor_type, 0, arena.actor_key}, image.size(), std::move(buffer));
+  auto loaded =
+      host.get().load_actor(shard, index, {arena.actor_type, 0, arena.actor_key}, image.size(), std::move(buffer));
   if (!loaded) loaded.error().message.insert(0, actors_.reader().path() + ": ");
   return loaded;
 }

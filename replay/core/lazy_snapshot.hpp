@@ -17,6 +17,7 @@
 #include "replay/core/snapshot_check.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/executor/actor_loader.hpp"
+#include "runtime/executor/shard.hpp"
 #include "runtime/executor/stored_actors.hpp"
 
 namespace lockstep {
@@ -39,7 +40,7 @@ class LazySnapshot final : private ActorLoader {
 
  private:
   struct Place {
-    ActorHost& host;
+    HostHandle host;
     std::uint32_t shard;
     std::uint32_t index;
 

@@ -141,7 +141,7 @@ TEST_CASE_FIXTURE(TallyHistory, "a replay loads an actor only for its message or
   const DataDirectory directory = write({2});
   flip_bit_of(disk, 2, ref<Tally>(8).address());
   const auto replayer = must(Replayer::open(directory, program, 2, {.stop_at_mismatch = true}));
-  const ActorHost& host = replayer->execution().host(0);
+  const HostHandle host = replayer->execution().host(0);
   CHECK(host.actor_count() == 0);
   REQUIRE(replayer->run_through(3));
   CHECK(must(replayer->state(ref<Tally>(9).address())));

@@ -20,6 +20,7 @@
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -263,7 +264,7 @@ Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool
 Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool()>& is_done) {
   LOCKSTEP_TRY(load_status());
   if (batch <= position_.completed_batch()) return {};
-  for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).pause_after(0, {});
+  for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).get().pause_after(0, {});
   ReplaySettings settings;
   settings.own_threads = options_.own_threads;
   settings.from = read_;
@@ -305,12 +306,13 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
     read_ = position_after(*batch->header);
   }
   for (std::uint32_t i = 0; i < options_.executors; ++i)
-    execution_->executor(i).pause_after(target.invocation ? 0 : target.seq, target.invocation.value_or(InvocationId{}));
+    execution_->executor(i).get().pause_after(target.invocation ? 0 : target.seq,
+                                              target.invocation.value_or(InvocationId{}));
   for (bool all_paused = false; !all_paused;) {
     all_paused = true;
     for (std::uint32_t i = 0; i < options_.executors; ++i) {
       execution_->agent(i).do_work({});
-      all_paused = all_paused && execution_->executor(i).is_paused();
+      all_paused = all_paused && execution_->executor(i).get().is_paused();
     }
     LOCKSTEP_TRY(load_status());
     if (pool.executed_by_all() == target.batch)
@@ -368,7 +370,7 @@ std::string Replayer::pending_work() const {
   if (position_.invocation) return fmt::format("the later invocations of batch {} have not run", read_.index);
   if (application_.has_sends()) text += ", and its actor messages are delivered after that request";
   for (std::uint32_t i = 0; i < options_.executors; ++i) {
-    if (execution_->executor(i).has_backlog())
+    if (execution_->executor(i).get().has_backlog())
       return text + "; earlier requests may not have run yet, because backpressure has paused their shard";
   }
   return text;
@@ -380,7 +382,7 @@ Result<void> Replayer::load_all_actors() {
 
 void Replayer::for_each_actor(const std::function<void(const ActorSummary&)>& visit) {
   for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
-    ActorHost& host = execution_->host(execution_->placement().executor_of(number));
+    const HostHandle host = execution_->host(execution_->placement().executor_of(number));
     ShardMemory& memory = host.shard(number).memory;
     memory.digest();
     for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {

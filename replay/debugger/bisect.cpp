@@ -254,7 +254,7 @@ class Bisector {
   Result<void> replace_missing_evidence() {
     constexpr std::size_t replay_ring_bytes = 256U << 20U;
     LOCKSTEP_TRY(start_replay());
-    EvidenceRecorder recorder(replayer_->execution().host(0), replay_ring_bytes, range_.after);
+    EvidenceRecorder recorder(replayer_->execution().host(0).get(), replay_ring_bytes, range_.after);
     LOCKSTEP_TRY(replay_to_divergence());
     for (std::size_t side = 0; side < 2; ++side) {
       if (!found_.sides[side].is_reproduced) continue;
@@ -305,7 +305,7 @@ class Bisector {
 
   /// Loads the actors that the nodes used in `batch`. A StoreFinder would single-step a load inside a handler.
   void load_actors_of(std::uint64_t batch) {
-    ActorHost& host = replayer_->execution().host(0);
+    const HostHandle host = replayer_->execution().host(0);
     for (std::size_t side = 0; side < 2; ++side)
       for (const EvidenceRecord& record : evidence(side).records())
         if (record.batch() == batch) static_cast<void>(host.find(address_of(record)));

@@ -106,7 +106,7 @@ void UnverifiedReplies::replied(std::uint64_t seq, const EffectHeader& reply) {
   constexpr std::size_t max_kept = 16 * DoubtedRequests::max_listed;
   while (!replies_.empty() && replies_.front().batch <= replayer_.recorded().last_equal_batch()) replies_.pop_front();
   if (replies_.size() < max_kept && reply.length <= max_doubted_bytes)
-    replies_.push_back({replayer_.execution().executor(0).batch().index, seq, RequestOutcome::of(reply)});
+    replies_.push_back({replayer_.execution().executor(0).executed().batch, seq, RequestOutcome::of(reply)});
 }
 
 Result<DoubtedRequests> UnverifiedReplies::list(std::uint64_t last_batch) const {

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "replay/core/actor_names.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
 
 namespace lockstep {
 namespace {
@@ -58,7 +58,7 @@ bool is_hosted_path(const StateDescriptor& actor, std::string_view path) {
 Result<AsideSaver::Image> save_aside(Replayer& replayer, AsideSaver& saver, AsideSaver::Image image) {
   if (image.empty()) return image;
   const Address address = address_in(image);
-  ActorHost& host = replayer.execution().host(replayer.execution().owner(address));
+  const HostHandle host = replayer.execution().host(replayer.execution().owner(address));
   const bool is_loaded = host.shard_of(address).memory.find(address) != ShardMemory::none;
   const Actor* const actor = is_loaded ? host.find(address) : nullptr;
   return actor != nullptr ? saver.save(*actor) : saver.save(*replayer.application().actor(address.type), image);

@@ -7,7 +7,8 @@
 
 #include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
 namespace {
@@ -89,7 +90,7 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   Entry& entry = entries_.emplace_back(begin_record(observed));
   entry.record.parent = links_.take_parent(observed);
   entry.detail = select_(entry.record);
-  host_ = &observed.host;
+  host_ = observed.host;
   host_->traps().report_to(this);
   if (entry.detail == RecordDetail::full) host_->log_to(this);
 }
@@ -316,7 +317,7 @@ void InvocationRecorder::finish(Entry& entry, const Delivery& delivery, std::spa
     for (const EffectHeader& effect : Effects{effects})
       if (effect.kind == EffectKind::send) links_.add_message(delivery, effect, record.id);
     if (delivery.is_outcome() && record.trap != TrapKind::none)
-      links_.add_timer(record.address, host_->new_timers()[0].id, record.id);
+      links_.add_timer(record.address, host_->stage().timers()[0].id, record.id);
   }
   receive_(std::move(record));
 }

@@ -16,6 +16,7 @@
 #include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/observers.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
 
@@ -149,7 +150,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   std::optional<CpuStopwatch> stopwatch_;
 
   // The current transaction.
-  ActorHost* host_ = nullptr;
+  std::optional<HostHandle> host_;
   std::vector<Entry> entries_;
   std::vector<std::size_t> running_;  // Indexes of entries_.
   std::vector<OpenActor> open_;       // Only the first open_count_ are in use. The others keep their memory.

@@ -8,7 +8,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/histogram.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/observers.hpp"
 
 namespace lockstep {

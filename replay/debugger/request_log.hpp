@@ -8,6 +8,7 @@
 
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 
@@ -54,7 +55,7 @@ class RequestLog : public DeliveryObserver {
   void declined(std::uint64_t seq, Verdict verdict) override;
   [[nodiscard]] RequestOutcome* pending_outcome(std::uint64_t seq);
 
-  Executor& executor_;
+  ExecutorHandle executor_;
   std::map<std::uint64_t, LoggedRequest> requests_;
 };
 

@@ -193,7 +193,7 @@ std::span<const std::byte> watchable_memory(Arena& arena) {
   return {arena.image().data(), arena.capacity_bytes()};
 }
 
-StoreFinder::StoreFinder(ActorHost& host, Choose choose) : host_(host), choose_(std::move(choose)) {
+StoreFinder::StoreFinder(HostHandle host, Choose choose) : host_(host), choose_(std::move(choose)) {
   host.observe_invocations(this);
 }
 

@@ -18,7 +18,8 @@
 
 #include "runtime/crash/backtrace.hpp"
 #include "runtime/crash/symbolizer.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/host_handle.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 
@@ -115,7 +116,7 @@ class StoreFinder final : InvocationObserver {
   /// ranges to watch until the transaction ends. Ranges in the arena must be among the first StoreWatch::max_ranges.
   using Choose = std::function<std::vector<Range>(const Invocation&)>;
 
-  StoreFinder(ActorHost& host, Choose choose);
+  StoreFinder(HostHandle host, Choose choose);
   ~StoreFinder() { host_.observe_invocations(nullptr); }
   StoreFinder(const StoreFinder&) = delete;
   StoreFinder& operator=(const StoreFinder&) = delete;
@@ -138,7 +139,7 @@ class StoreFinder final : InvocationObserver {
   [[nodiscard]] const Range* range_of_running(Place place) const;
   [[nodiscard]] std::vector<SourceFrame> lines_of(std::size_t index);
 
-  ActorHost& host_;
+  HostHandle host_;
   Choose choose_;
   std::vector<Running> running_;             // The outermost handler comes first.
   std::optional<std::size_t> found_effect_;  // effect_range or refusal_range.

@@ -438,7 +438,7 @@ class StateExporter {
 class EventExporter final : InvocationObserver {
  public:
   /// Observes `host` until this object is destroyed. An empty `only` selects all actors of the type.
-  EventExporter(ActorHost& host, const DataDirectory& directory, TableSink& sink, const ActorType& type,
+  EventExporter(HostHandle host, const DataDirectory& directory, TableSink& sink, const ActorType& type,
                 std::optional<Address> only, const StreamType& stream)
       : host_(host), directory_(directory), sink_(sink), type_(type), only_(only), stream_(stream) {
     host_.observe_invocations(this);
@@ -472,7 +472,7 @@ class EventExporter final : InvocationObserver {
     });
   }
 
-  ActorHost& host_;
+  HostHandle host_;
   const DataDirectory& directory_;
   TableSink& sink_;
   const ActorType& type_;

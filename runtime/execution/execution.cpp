@@ -9,10 +9,40 @@
 
 #include "base/host_limits.hpp"
 #include "base/text.hpp"
+#include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_load.hpp"
+#include "runtime/queries/query_server.hpp"
 
 namespace lockstep {
+
+ExecutorAgent::ExecutorAgent(Executor& executor, QueryServer& queries, BatchPool& pool, ActorDirectory* directory,
+                             QueryRendezvous* rendezvous)
+    : executor_(executor),
+      queries_(queries),
+      pool_(pool),
+      capture_(executor.options().capture),
+      directory_(directory),
+      rendezvous_(rendezvous),
+      index_(executor.options().index),
+      executed_(pool.executed(index_).read()) {}
+
+void ExecutorAgent::prepare() {
+  executor_.prepare();
+}
+
+inline std::int64_t ExecutorAgent::next_scrub_ns() const {
+  return queries_.has_stopped() ? INT64_MAX : executor_.scrubber().deadline_ns();
+}
+
+std::int64_t ExecutorAgent::deadline_ns() const {
+  return std::min(queries_.streams().deadline_ns(), next_scrub_ns());
+}
+
+inline bool ExecutorAgent::waits_for_snapshot() const {
+  return !executor_.is_in_batch() && capture_ != nullptr && capture_->is_behind();
+}
 
 [[gnu::flatten]] int ExecutorAgent::do_work(const Now& now) {
   const std::uint64_t before = executor_.progress();
@@ -195,10 +225,10 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       due_(options.executors) {
   if (options.crash_file != nullptr) options.crash_file->watch(gate_);
   snapshots_.shards.resize(genesis.shards);
-  if (application.has_global_queries()) directory_.emplace(genesis, placement_);
-  if (directory_ && options.executors > 1) rendezvous_.emplace(options.executors);
+  if (application.has_global_queries()) directory_ = std::make_unique<ActorDirectory>(genesis, placement_);
+  if (directory_ && options.executors > 1) rendezvous_ = std::make_unique<QueryRendezvous>(options.executors);
   if (options.executors > 1 && application.has_sends())
-    message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
+    message_rings_ = std::make_unique<MessageRings>(options.executors, message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
     replies_.push_back(std::make_unique<ByteRing>(
         reply_ring_bytes, effect_bytes(genesis.message_bytes) + sizeof(StreamPage) + sizeof(QueryFrame)));
@@ -206,13 +236,13 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
   }
   for (std::uint32_t i = 0; i < options.executors; ++i) {
     Executor::Options parts;
-    QueryServer::Options query_parts{.directory = directory_ ? &*directory_ : nullptr, .synced = &pool_.synced()};
+    QueryServer::Options query_parts{.directory = directory_.get(), .synced = &pool_.synced()};
     parts.application = &application_;
     parts.genesis = genesis_;
     parts.index = i;
     parts.placement = &placement_;
     parts.shard_loads = options.shard_loads;
-    parts.message_rings = message_rings_ ? &*message_rings_ : nullptr;
+    parts.message_rings = message_rings_.get();
     for (std::uint32_t p = 0; p < options.perimeters; ++p) {
       parts.replies.push_back(&replies(i, p));
       query_parts.queries.push_back(&queries(i, p));
@@ -235,8 +265,38 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     executors_.push_back(std::make_unique<Executor>(parts));
     query_servers_.push_back(std::make_unique<QueryServer>(*executors_.back(), query_parts));
     agents_.push_back(std::make_unique<ExecutorAgent>(*executors_.back(), *query_servers_.back(), pool_,
-                                                      query_parts.directory, rendezvous_ ? &*rendezvous_ : nullptr));
+                                                      query_parts.directory, rendezvous_.get()));
   }
+}
+
+Execution::~Execution() = default;
+
+HostHandle Execution::host(std::uint32_t executor) {
+  return HostHandle(executors_[executor]->host());
+}
+
+const BlockedPrincipals& Execution::blocked() const {
+  return executors_[placement_.executor_of(0)]->blocked();
+}
+
+std::uint64_t Execution::stuck_calls() const {
+  std::uint64_t sum = 0;
+  for (const auto& each : executors_) sum += each->host().derived().stuck_calls().size();
+  return sum;
+}
+
+std::uint64_t Execution::corrupt_pages() const {
+  std::uint64_t sum = 0;
+  for (const auto& each : executors_) sum += each->scrubber().corrupt_pages();
+  return sum;
+}
+
+void Execution::hold_queries(bool hold) {
+  for (const auto& each : query_servers_) each->hold_queries(hold);
+}
+
+bool Execution::have_queries_stopped() const {
+  return std::ranges::all_of(query_servers_, &QueryServer::has_stopped);
 }
 
 void Execution::discard_replies(std::uint32_t perimeter) {

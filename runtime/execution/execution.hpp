@@ -7,7 +7,6 @@
 ///
 /// One thread constructs and destroys it. Each ExecutorAgent is used only by the thread that polls it.
 
-#include <algorithm>
 #include <atomic>
 #include <cstdint>
 #include <functional>
@@ -16,21 +15,37 @@
 #include <optional>
 #include <vector>
 
+#include "base/metrics.hpp"
 #include "journal/format/batch.hpp"
+#include "journal/format/skip.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
+#include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/checkpoint.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/next_due.hpp"
 #include "runtime/core/placement.hpp"
-#include "runtime/executor/actor_messages.hpp"
-#include "runtime/executor/executor.hpp"
+#include "runtime/core/release_gate.hpp"
+#include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/query_bans.hpp"
+#include "runtime/crash/request_bans.hpp"
+#include "runtime/executor/executor_handle.hpp"
+#include "runtime/executor/host_handle.hpp"
+#include "runtime/executor/rebuild_difference.hpp"
+#include "runtime/executor/reply_store.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
-#include "runtime/queries/query_server.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
+
+class ActorDirectory;
+class CrashFile;
+class MessageRings;
+class QueryRendezvous;
+class QueryServer;
 
 /// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor after each
 /// batch so that its buffer can be reused. Single-threaded.
@@ -38,23 +53,13 @@ class ExecutorAgent final : public Agent {
  public:
   /// `directory` is null unless the application has global queries, and `rendezvous` unless several executors run them.
   ExecutorAgent(Executor& executor, QueryServer& queries, BatchPool& pool, ActorDirectory* directory,
-                QueryRendezvous* rendezvous)
-      : executor_(executor),
-        queries_(queries),
-        pool_(pool),
-        capture_(executor.options().capture),
-        directory_(directory),
-        rendezvous_(rendezvous),
-        index_(executor.options().index),
-        executed_(pool.executed(index_).read()) {}
+                QueryRendezvous* rendezvous);
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
-  void prepare() override { executor_.prepare(); }
+  void prepare() override;
   [[nodiscard]] bool may_have_work() const override;
-  [[nodiscard]] std::int64_t deadline_ns() const override {
-    return std::min(queries_.streams().deadline_ns(), next_scrub_ns());
-  }
+  [[nodiscard]] std::int64_t deadline_ns() const override;
   /// Returns the number of batches that had to wait for a snapshot. Thread-safe.
   [[nodiscard]] std::uint64_t delayed_batches() const { return delayed_batches_.value(); }
 
@@ -69,14 +74,10 @@ class ExecutorAgent final : public Agent {
   int follow_rendezvous(const Now& now, bool may_run_global);
   int advance_snapshot(const Now& now) { return capture_ != nullptr ? capture_->capture(executor_, now) : 0; }
   /// A running batch never waits for a snapshot.
-  [[nodiscard]] bool waits_for_snapshot() const {
-    return !executor_.is_in_batch() && capture_ != nullptr && capture_->is_behind();
-  }
+  [[nodiscard]] bool waits_for_snapshot() const;
   /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
   /// another thread may then be hashing the state.
-  [[nodiscard]] std::int64_t next_scrub_ns() const {
-    return queries_.has_stopped() ? INT64_MAX : executor_.scrubber().deadline_ns();
-  }
+  [[nodiscard]] std::int64_t next_scrub_ns() const;
 
   Executor& executor_;
   QueryServer& queries_;
@@ -132,6 +133,7 @@ class Execution {
 
   /// Creates the executors and their queues, but starts no thread. `application` must outlive this object.
   Execution(const Application& application, const Genesis& genesis, const Options& options);
+  ~Execution();
   Execution(const Execution&) = delete;
   Execution& operator=(const Execution&) = delete;
 
@@ -144,38 +146,30 @@ class Execution {
   [[nodiscard]] SnapshotControl* snapshots() { return captures_.empty() ? nullptr : &snapshots_; }
   [[nodiscard]] ByteRing& capture_ring(std::uint32_t executor) { return captures_[executor]->ring(); }
 
+  [[nodiscard]] const Application& application() const { return application_; }
   [[nodiscard]] BatchPool& pool() { return pool_; }
   [[nodiscard]] RequestBans& request_bans() { return request_bans_; }
-  [[nodiscard]] const BlockedPrincipals& blocked() const { return executors_[placement_.executor_of(0)]->blocked(); }
+  [[nodiscard]] const BlockedPrincipals& blocked() const;
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] const Placement& placement() const { return placement_; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
-  [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
-  [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
+  [[nodiscard]] ExecutorHandle executor(std::uint32_t executor) { return ExecutorHandle(*executors_[executor]); }
+  [[nodiscard]] HostHandle host(std::uint32_t executor);
   [[nodiscard]] QueryServer& query_server(std::uint32_t executor) { return *query_servers_[executor]; }
   [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return host(executor).traps(); }
   /// Returns the number of calls between actors whose answered() or failed() handler trapped and is waiting to be
   /// retried. Thread-safe.
-  [[nodiscard]] std::uint64_t stuck_calls() const {
-    std::uint64_t sum = 0;
-    for (const auto& each : executors_) sum += each->host().derived().stuck_calls().size();
-    return sum;
-  }
+  [[nodiscard]] std::uint64_t stuck_calls() const;
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.
-  [[nodiscard]] std::uint64_t corrupt_pages() const {
-    std::uint64_t sum = 0;
-    for (const auto& each : executors_) sum += each->scrubber().corrupt_pages();
-    return sum;
-  }
+  [[nodiscard]] std::uint64_t corrupt_pages() const;
   /// Returns the earliest rebuild of a hosted object that has differed, or null. Thread-safe.
   [[nodiscard]] const RebuildDifference* rebuild_difference() const;
   /// Fails with `diverged` if a rebuild has differed in a batch up to `batch`. Thread-safe.
   [[nodiscard]] Result<void> check_rebuilds(std::uint64_t batch = UINT64_MAX) const;
   /// Calls HostedObjects::rebuild_changed() for each executor. None may be running.
   void rebuild_hosted_objects();
-  [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   [[nodiscard]] const SharedReplyStore& reply_store() const { return reply_store_; }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {
@@ -191,6 +185,11 @@ class Execution {
 
   /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.
   void log_to(std::uint32_t executor, LogSink* sink) { host(executor).log_to(sink); }
+
+  /// Stops running queries while `hold` is true. They stay queued. Thread-safe.
+  void hold_queries(bool hold);
+  /// Returns true once hold_queries(true) has taken effect on all executors. Thread-safe.
+  [[nodiscard]] bool have_queries_stopped() const;
 
   /// Discards the replies queued for one client I/O thread. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
@@ -212,14 +211,14 @@ class Execution {
   ReleaseGate gate_{pool_};
   CheckpointCollector collector_;
   SharedReplyStore reply_store_;
-  std::optional<MessageRings> message_rings_;  // Present only if executors exchange messages.
+  std::unique_ptr<MessageRings> message_rings_;  // Present only if executors exchange messages.
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
   QueryBans query_bans_;
   RequestBans request_bans_;
-  std::optional<ActorDirectory> directory_;
-  std::optional<QueryRendezvous> rendezvous_;
+  std::unique_ptr<ActorDirectory> directory_;
+  std::unique_ptr<QueryRendezvous> rendezvous_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.

@@ -15,6 +15,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/compactor.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
@@ -91,7 +92,8 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       context_(application, first_.arena, stage_, random_, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
       random_(genesis, context_.delivery_, monitor_.current(), stage_),
-      shards_(genesis, index, placement) {
+      shards_(genesis, index, placement),
+      compactor_(std::make_unique<Compactor>(*this, genesis.shards)) {
   if (!application.has_transactions()) return;
   LOCKSTEP_ASSERT(placement.executors() == 1, "an application with transactions must run on one executor");
   while (frames_.size() < Transaction::max_depth)
@@ -100,6 +102,8 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
   scratch_memory_ = std::make_unique_for_overwrite<std::byte[]>(genesis.handler_effect_bytes);
   scratch_ = {scratch_memory_.get(), genesis.handler_effect_bytes};
 }
+
+ActorHost::~ActorHost() = default;
 
 void ActorHost::log_to(LogSink* sink) {
   context_.log_ = sink;
@@ -262,7 +266,7 @@ inline void ActorHost::commit(ActorStep& step, Shard& shard, const auto& timers,
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->settled(step.actor, TrapKind::none, timers);
   if (!has_used_allocator) return;
-  compactor_.note_commit(step.arena, step.arena.old_header());
+  compactor_->note_commit(step.arena, step.arena.old_header());
   metrics_.of(*step.actor.type).update(step.actor, step.arena.old_header(), step.arena.header());
 }
 
@@ -498,7 +502,7 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& chan
     const FinalStep step(first_.arena, type.first_block_bytes());
     change(first_.actor);
   }
-  compactor_.note_commit(first_.arena, before);
+  compactor_->note_commit(first_.arena, before);
   metrics_.of(type).update(first_.actor, before, first_.arena.header());
 }
 
@@ -802,7 +806,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
       derived_.timers().add({*next_ns, entry.actor, entry.id, entry.born});
   });
   if (TimerSlot::is_compaction(due.message_type, timer_payload_.size())) [[unlikely]] {
-    compactor_.resume(address, frame_at<std::uint64_t>(timer_payload_));
+    compactor_->resume(address, frame_at<std::uint64_t>(timer_payload_));
     return std::nullopt;
   }
   return Delivery{.target = address,

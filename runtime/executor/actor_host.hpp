@@ -34,7 +34,6 @@
 #include "runtime/executor/actor_reader.hpp"
 #include "runtime/executor/actor_step.hpp"
 #include "runtime/executor/change_watch.hpp"
-#include "runtime/executor/compactor.hpp"
 #include "runtime/executor/derived_state.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/hosted_objects.hpp"
@@ -46,6 +45,7 @@
 
 namespace lockstep {
 
+class Compactor;
 class EffectRouter;
 class EvidenceRecorder;
 class SessionTable;
@@ -69,6 +69,7 @@ class ActorHost final : private detail::Invoker {
   /// Creates the shards assigned to executor `index` by `placement`. `application` must outlive this object.
   ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, const Placement& placement,
             InvocationMonitor::Options monitor);
+  ~ActorHost();
 
   /// Call before any other function.
   void connect(const Services& services) {
@@ -129,7 +130,7 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] HandlerEnvironment& environment() { return environment_; }
   [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] ChangeWatch& changes() { return changes_; }
-  [[nodiscard]] Compactor& compactor() { return compactor_; }
+  [[nodiscard]] Compactor& compactor() { return *compactor_; }
   [[nodiscard]] HostedObjects& hosted() { return hosted_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
@@ -293,7 +294,7 @@ class ActorHost final : private detail::Invoker {
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_};
   ChangeWatch changes_;
-  Compactor compactor_{*this, genesis_.shards};
+  std::unique_ptr<Compactor> compactor_;
   HostedObjects hosted_{*this};
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};

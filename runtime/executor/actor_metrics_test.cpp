@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "runtime/queries/query_server.hpp"
 #include "runtime/testing/purse.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
@@ -37,7 +38,7 @@ struct Counted {
     node.run(journal.batch(journal.size() - 1));
   }
   void look(std::uint32_t what) {
-    const CurrentArena current = node.host(0).enter_thread();
+    const CurrentArena current = node.host(0).get().enter_thread();
     static_cast<void>(node.query_server(0).runner().reply(
         {.target = ref<Teller>(1).address(), .message_type = message_id<Look>, .payload = builder.encode<Look>(what)}));
   }

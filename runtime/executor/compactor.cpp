@@ -154,9 +154,9 @@ void Compactor::request(const Address& actor, std::uint64_t attempt) {
       continue;
     }
     if (candidate.is_requested) {
-      Result<Receipt> result = compact(*actor, candidate, UINT64_MAX, observer);
+      Result<CompactionReceipt> result = compact(*actor, candidate, UINT64_MAX, observer);
       if (!saved) result = std::unexpected(saved.error());
-      keep_receipts(result ? *result : Receipt{.failure = result.error().message}, candidate);
+      keep_receipts(result ? *result : CompactionReceipt{.failure = result.error().message}, candidate);
       continue;
     }
     if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
@@ -172,14 +172,14 @@ bool Compactor::try_within(std::uint64_t& budget_bytes, const Actor& actor, cons
                            DeliveryObserver* observer) {
   if (live_bytes_of(actor.arena->header(), candidate.spare_bytes) > budget_bytes) return false;
   const bool has_largest_budget = budget_bytes == max_live_bytes;
-  const Result<Receipt> result = compact(actor, candidate, budget_bytes, observer);
+  const Result<CompactionReceipt> result = compact(actor, candidate, budget_bytes, observer);
   budget_bytes -= std::min(budget_bytes, copier_->copied_bytes());
   // The estimate is too low if a container has grown again since its report.
   return result.has_value() || result.error().code != ErrorCode::full || has_largest_budget;
 }
 
-Result<Compactor::Receipt> Compactor::compact(const Actor& actor, const Candidate& candidate, std::uint64_t max_bytes,
-                                              DeliveryObserver* observer) {
+Result<CompactionReceipt> Compactor::compact(const Actor& actor, const Candidate& candidate, std::uint64_t max_bytes,
+                                             DeliveryObserver* observer) {
   if (InvocationObserver* const checker = host_.invocation_observer()) checker->before_compaction(actor);
   if (copier_ == nullptr) copier_ = std::make_unique<Copier>();
   const Address address = actor.address();
@@ -200,7 +200,7 @@ Result<Compactor::Receipt> Compactor::compact(const Actor& actor, const Candidat
   host_.metrics().add(actor);
   host_.metrics().of(*actor.type).compactions_total.add();
   if (observer != nullptr) observer->compacted(actor);
-  return Receipt{.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
+  return CompactionReceipt{.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
 }
 
 /// Logs ever fewer failures, because an actor can fail in every batch.
@@ -217,7 +217,7 @@ void Compactor::report_failure(const Actor& actor, const Error& error) {
       detail::PrintedKey(actor.address()).view(), error.message);
 }
 
-void Compactor::keep_receipts(Receipt receipt, const Candidate& candidate) {
+void Compactor::keep_receipts(CompactionReceipt receipt, const Candidate& candidate) {
   constexpr std::size_t max_receipts = 256;
   for (const std::uint64_t attempt : candidate.attempts) {
     const std::lock_guard lock(receipts_mutex_);
@@ -227,9 +227,9 @@ void Compactor::keep_receipts(Receipt receipt, const Candidate& candidate) {
   }
 }
 
-std::optional<Compactor::Receipt> Compactor::find_receipt(std::uint64_t attempt) const {
+std::optional<CompactionReceipt> Compactor::find_receipt(std::uint64_t attempt) const {
   const std::lock_guard lock(receipts_mutex_);
-  const auto found = std::ranges::find(receipts_, attempt, &Receipt::attempt);
+  const auto found = std::ranges::find(receipts_, attempt, &CompactionReceipt::attempt);
   return found == receipts_.end() ? std::nullopt : std::optional(*found);
 }
 

@@ -21,10 +21,10 @@
 #include <mutex>
 #include <optional>
 #include <span>
-#include <string>
 #include <vector>
 
 #include "base/error.hpp"
+#include "runtime/executor/compaction_receipt.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
@@ -38,14 +38,6 @@ class Compactor {
   /// The most live bytes of an actor that is compacted without a request.
   static constexpr std::uint64_t max_live_bytes = 8U << 20U;
   static constexpr std::uint64_t shared_budget_bytes = 4U << 20U;
-
-  /// The result of an operator's record.
-  struct Receipt {
-    std::uint64_t attempt = 0;
-    std::uint64_t bytes_before = 0;
-    std::uint64_t bytes_after = 0;
-    std::string failure = {};  ///< Empty if the actor was compacted.
-  };
 
   Compactor(ActorHost& host, std::uint32_t shards);
   ~Compactor();
@@ -73,7 +65,7 @@ class Compactor {
   void abort_at_corruption() { aborts_at_corruption_ = failures_ == 0; }
 
   /// Returns the result of a record, if it is one of the last 256 that this executor has run.
-  [[nodiscard]] std::optional<Receipt> find_receipt(std::uint64_t attempt) const;
+  [[nodiscard]] std::optional<CompactionReceipt> find_receipt(std::uint64_t attempt) const;
 
  private:
   struct Candidate {
@@ -87,10 +79,10 @@ class Compactor {
   void add_candidate(const Arena& arena, std::int64_t spare_bytes);
   [[nodiscard]] bool try_within(std::uint64_t& budget_bytes, const Actor& actor, const Candidate& candidate,
                                 DeliveryObserver* observer);
-  [[nodiscard]] Result<Receipt> compact(const Actor& actor, const Candidate& candidate, std::uint64_t max_bytes,
-                                        DeliveryObserver* observer);
+  [[nodiscard]] Result<CompactionReceipt> compact(const Actor& actor, const Candidate& candidate,
+                                                  std::uint64_t max_bytes, DeliveryObserver* observer);
   void report_failure(const Actor& actor, const Error& error);
-  void keep_receipts(Receipt receipt, const Candidate& candidate);
+  void keep_receipts(CompactionReceipt receipt, const Candidate& candidate);
 
   ActorHost& host_;
   std::uint32_t shards_;
@@ -99,7 +91,7 @@ class Compactor {
   std::uint64_t failures_ = 0;
   bool aborts_at_corruption_ = false;
   mutable std::mutex receipts_mutex_;
-  std::vector<Receipt> receipts_;
+  std::vector<CompactionReceipt> receipts_;
 };
 
 }  // namespace lockstep

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/compactor.hpp"
 
 namespace lockstep {
 namespace {

@@ -37,6 +37,7 @@
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
 #include "runtime/executor/effect_router.hpp"
+#include "runtime/executor/executor_handle.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/prefetcher.hpp"
 #include "runtime/executor/scrubber.hpp"
@@ -46,13 +47,6 @@
 namespace lockstep {
 
 class SnapshotCapture;
-
-/// The end of the last batch that an executor has run.
-struct ExecutedPoint {
-  std::uint64_t batch = 0;
-  std::uint64_t seq = 0;
-  std::int64_t time_ns = 0;
-};
 
 class Executor {
  public:

@@ -7,6 +7,7 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/replier.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"

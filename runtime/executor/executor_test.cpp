@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "runtime/core/frames.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "runtime/testing/workload.hpp"
 #include "test_kit/inline_replayer.hpp"
 

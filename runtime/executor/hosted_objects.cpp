@@ -15,6 +15,7 @@
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/compactor.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"

@@ -20,19 +20,13 @@
 
 #include "base/error.hpp"
 #include "lockstep/detail/hosted_type.hpp"
+#include "runtime/executor/rebuild_difference.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 
 class ActorHost;
 class Executor;
-
-/// A rebuild of a hosted object that did not repeat the original run.
-struct RebuildDifference {
-  std::uint64_t batch = 0;  ///< The latest batch that had begun.
-  std::uint64_t seq = 0;    ///< Of the first change that differs. 0 if the constructor has failed.
-  std::string text = {};    ///< Names the actor, the field and the change.
-};
 
 class HostedObjects final : private detail::RebuildObserver {
  public:

@@ -15,6 +15,9 @@
 #include "journal/testing/golden.hpp"
 #include "lockstep/actor.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
@@ -141,7 +144,7 @@ class Desks final : private TrapSink {
     const std::span<const std::byte> bytes = node_->host(0).find(ref<Desk>(key).address())->arena->image();
     return {bytes.begin(), bytes.end()};
   }
-  HostedObjects& objects() { return node_->host(0).hosted(); }
+  HostedObjects& objects() { return node_->host(0).get().hosted(); }
   Digest root() { return node_->end().root; }
   ActorTypeMetrics& metrics() { return node_->host(0).metrics().at(0); }
 

@@ -9,7 +9,9 @@
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/write_observer.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/shard.hpp"
+#include "runtime/executor/verdict.hpp"
 
 namespace lockstep {
 
@@ -61,15 +63,12 @@ class InvocationObserver : public WriteObserver {
   ~InvocationObserver() = default;
 };
 
-class ActorHost;
-enum class Verdict : std::uint8_t;
-
 struct ObservedDelivery {
   InvocationId id;
   InvocationKind kind;
   std::uint32_t round;
   const Delivery& delivery;
-  ActorHost& host;
+  HostHandle host;
 };
 
 /// A DeliveryObserver is called before and after an Executor delivers each message, even if no handler runs because the

@@ -44,6 +44,7 @@
 #include "runtime/executor/reply_holdings.hpp"
 #include "runtime/executor/reply_store.hpp"
 #include "runtime/executor/shard_tables.hpp"
+#include "runtime/executor/verdict.hpp"
 #include "runtime/memory/shard_memory.hpp"
 
 namespace lockstep {
@@ -90,21 +91,6 @@ struct StoredReply {
   }
 };
 static_assert(sizeof(StoredReply) == sizeof(ReplyChunk));
-
-/// Result of the duplicate check for a request. The handler runs only for `fresh`.
-enum class Verdict : std::uint8_t {
-  fresh,        ///< New request, now recorded.
-  replied,      ///< Duplicate with a stored reply.
-  attached,     ///< Duplicate of a request that is still running.
-  lost,         ///< Duplicate whose reply is not stored.
-  stale,        ///< Already acknowledged by the client.
-  no_session,   ///< Unknown session.
-  no_capacity,  ///< No room to record the request of a session.
-  keys_full,    ///< No room to record another key of this principal.
-  mismatch,     ///< The idempotency key belongs to a different message.
-  unknown,      ///< A lookup found no earlier attempt.
-  undecided,    ///< Nothing was recorded. Ask again when the other executors have finished the previous batch.
-};
 
 struct RequestAdmission {
   Verdict verdict = Verdict::fresh;

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "lockstep/wire.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/testing/session_workload.hpp"
 #include "test_kit/inline_replayer.hpp"
 

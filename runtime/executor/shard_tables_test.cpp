@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "journal/testing/golden.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 #include "runtime/testing/replier.hpp"

@@ -7,6 +7,8 @@
 #include <functional>
 #include <iterator>
 
+#include "runtime/executor/executor.hpp"
+
 namespace lockstep {
 namespace {
 

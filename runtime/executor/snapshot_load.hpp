@@ -6,9 +6,12 @@
 #include <vector>
 
 #include "journal/snapshot/snapshot_reader.hpp"
-#include "runtime/executor/executor.hpp"
+#include "runtime/memory/growing_buffer.hpp"
 
 namespace lockstep {
+
+class Executor;
+struct TablesView;
 
 /// Loads the tables of a shard into a new executor, which is unusable after an error. Call it for every shard in
 /// ascending order, and ActorHost::restore_actor() for each of the executor's own actors. Then call Executor::resume().

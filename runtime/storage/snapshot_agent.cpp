@@ -9,6 +9,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/actor_metrics.hpp"
 
 namespace lockstep {
 namespace {
@@ -43,7 +44,7 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
 std::uint64_t SnapshotAgent::request_snapshot(bool saves_objects) {
   const std::lock_guard lock(mutex_);
   const std::uint64_t number = requested_.fetch_add(1, std::memory_order_relaxed) + 1;
-  if (saves_objects && execution_.host(0).has_hosted_objects()) saving_request_ = number;
+  if (saves_objects && execution_.application().has_hosted_objects()) saving_request_ = number;
   return number;
 }
 
@@ -169,7 +170,8 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
   const std::lock_guard lock(mutex_);
   saves_objects_ = control_.needs_saved.load(std::memory_order_relaxed) || saving_request_ > covered_requests_;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
-  control_.follows_save.store(saves_objects_ && execution_.host(0).has_hosted_objects(), std::memory_order_relaxed);
+  control_.follows_save.store(saves_objects_ && execution_.application().has_hosted_objects(),
+                              std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
   step_bytes_ = 0;
@@ -324,7 +326,7 @@ void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
 }
 
 void SnapshotAgent::note_unsaved(std::uint64_t index) {
-  if (execution_.host(0).has_hosted_objects()) control_.unsaved_index.store(index, std::memory_order_relaxed);
+  if (execution_.application().has_hosted_objects()) control_.unsaved_index.store(index, std::memory_order_relaxed);
 }
 
 /// Decides how much old journal to keep now that a new snapshot covers it. Keeps less than the configured retention if

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "runtime/core/placement.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 #include "test_kit/memory_journal.hpp"

@@ -11,6 +11,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/prefetch_line.hpp"
 #include "runtime/execution/execution.hpp"
+#include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 namespace {
@@ -88,7 +89,7 @@ Result<void> StateCopy::update(Execution& execution, const SnapshotHeader& heade
                                std::span<const std::byte> manifest) {
   const Genesis genesis = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(header)));
   std::vector<std::vector<SavedTables>> saved;
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i)));
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i).get()));
   std::vector<ShardSource> sources;
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     const std::uint32_t executor = execution.placement().executor_of(number);

@@ -20,6 +20,8 @@
 #include "control_generated.h"
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "runtime/executor/stuck_calls.hpp"
 #include "server/admin/block_api.hpp"
 #include "server/admin/compact_api.hpp"
 #include "server/admin/metrics.hpp"
@@ -243,7 +245,7 @@ void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
   Execution& execution = node.state.execution();
   NodeStatus::StuckCalls stuck{.count = execution.stuck_calls()};
   for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    for (const StuckCall& call : execution.host(i).derived().stuck_calls().list(max_listed - stuck.first.size()))
+    for (const StuckCall& call : execution.host(i).stuck_calls().list(max_listed - stuck.first.size()))
       stuck.first.push_back(stuck_call_status(node.env.application, call));
   if (stuck.first.empty()) return;
   for (NodeStatus::StuckCall& call : stuck.first) {
@@ -268,7 +270,7 @@ void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
 
 void add_stopped_links(Execution& execution, NodeStatus& status) {
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
-    for (const std::string& group : execution.host(i).derived().stopped_links()) {
+    for (const std::string& group : execution.host(i).stopped_links()) {
       status.stopped_links.push_back(group);
       status.alerts.push_back(
           fmt::format("the link to {} has stopped, because the groups disagree about their calls; run `lockstep link` "
@@ -294,7 +296,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
   if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader();
   const Address& actor = path->actor;
-  const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).derived().stuck_calls();
+  const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).stuck_calls();
   const TimerId timer{*number};
   const std::optional<StuckCall> found = stuck.find(actor, timer);
   if (!found) return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));

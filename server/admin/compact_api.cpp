@@ -13,6 +13,7 @@
 #include "base/text.hpp"
 #include "replay/core/actor_names.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/actor_metrics.hpp"
 
 namespace lockstep {
 namespace {
@@ -66,7 +67,7 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
     return reply("waiting");
   }
   Execution& execution = node.state.execution();
-  const auto receipt = execution.host(execution.owner(path->actor)).compactor().find_receipt(*attempt);
+  const auto receipt = execution.host(execution.owner(path->actor)).find_compaction(*attempt);
   if (!receipt) return reply("waiting");
   if (!receipt->failure.empty()) return reply("rejected", fmt::format("cannot compact {}: {}", name, receipt->failure));
   page["bytes_before"] = receipt->bytes_before;

@@ -36,8 +36,8 @@ void HealthMonitor::watch_full_memory() {
   constexpr std::uint64_t min_held_bytes = 4U << 20U;
   if (!log_.member().leadership().memory_full.load(std::memory_order_relaxed) || state_.halted_before()) return;
   Execution& execution = state_.execution();
-  for (const auto& executor : execution.all_executors()) {
-    const HolderRanking ranking = executor->reply_holders().read();
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const HolderRanking ranking = execution.executor(i).reply_holders().read();
     for (const auto& [principal, bytes] : ranking.largest()) {
       if (!is_user(principal) || bytes * execution.executors() < min_held_bytes) continue;
       const int closed = log_.sequencer().evict_sessions_of(principal);

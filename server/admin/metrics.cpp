@@ -11,6 +11,8 @@
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/handler_list.hpp"
+#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "server/admin/admin_api.hpp"
 
 namespace lockstep {
@@ -319,15 +321,16 @@ void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
   };
   add("lockstep_stored_reply_bytes", "Memory of the replies that are stored for retries.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
-    for (const auto& executor : state.execution().all_executors()) bytes += executor->sessions().published_bytes(pool);
+    for (std::uint32_t i = 0; i < state.execution().executors(); ++i)
+      bytes += state.execution().executor(i).reply_bytes(pool);
     return bytes;
   });
   add("lockstep_stored_reply_limit_bytes", "The part of reply_bytes that a pool has.",
       [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(state.genesis().reply_bytes, pool); });
   add("lockstep_user_reply_bytes", "The stored replies of users with signed tokens.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
-    for (const auto& executor : state.execution().all_executors())
-      bytes += executor->sessions().published_user_bytes(pool);
+    for (std::uint32_t i = 0; i < state.execution().executors(); ++i)
+      bytes += state.execution().executor(i).user_reply_bytes(pool);
     return bytes;
   });
   const std::uint64_t lowered_bytes = std::uint64_t{state.user_reply_kib()} << 10U;

@@ -148,8 +148,7 @@ class ServingNode final : public Node {
     state_->remove_unused_snapshots();
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
-      state_->execution().executor(i).scrubber().start(env_.is_member());
-      if (!env_.is_member()) state_->execution().host(i).compactor().abort_at_corruption();
+      state_->execution().executor(i).start_memory_checks(env_.is_member());
     }
     trap_log_.start();
     files_.emplace(env_, *state_);
@@ -466,7 +465,7 @@ bool ServingNode::has_overdue_work() const {
 }
 
 void ServingNode::hold_queries(bool hold) {
-  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().query_server(i).hold_queries(hold);
+  state_->execution().hold_queries(hold);
 }
 
 /// Waits until a standalone node has elected itself and, if `is_overdue`, has fired the timers that expired while it

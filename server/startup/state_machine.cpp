@@ -16,6 +16,8 @@
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "runtime/executor/actor_metrics.hpp"
 
 namespace lockstep {
 namespace {
@@ -75,7 +77,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   log_placement(execution_->placement(), options.expected_loads);
   const std::uint32_t recorders = env_.is_member() && config_.evidence_bytes != 0 ? execution_->executors() : 0;
   for (std::uint32_t i = 0; i < recorders; ++i)
-    recorders_.emplace_back(execution_->host(i), config_.evidence_bytes / recorders, plan.start.position.index);
+    recorders_.emplace_back(execution_->host(i).get(), config_.evidence_bytes / recorders, plan.start.position.index);
   LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
   for (const Skip& skip : recent_skips())
     log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
@@ -84,9 +86,9 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
   if (halted_before_) log_halt();
   const std::int64_t began_ns = env_.clock.steady_ns();
-  for (const auto& executor : execution_->all_executors())
-    if (executor->last_break().last_batch < identity_.confirmed_break.last_batch)
-      executor->host().hosted().accept_differences();
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i)
+    if (execution_->executor(i).last_break().last_batch < identity_.confirmed_break.last_batch)
+      execution_->host(i).accept_rebuild_differences();
   auto run = replay(plan);
   if (!run && fence_) return restore_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
@@ -290,9 +292,9 @@ MemoryBudget StateMachine::measure_memory() {
   // state_bytes() is as old as the last checkpoint, and a few requests can store many large replies.
   table_bytes = std::max(table_bytes, execution_->reply_store().taken_bytes());
   std::uint64_t user_bytes = 0;
-  for (const auto& executor : execution_->all_executors())
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i)
     for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large})
-      user_bytes += executor->sessions().published_user_bytes(pool);
+      user_bytes += execution_->executor(i).user_reply_bytes(pool);
   return {config_.read_memory(), table_bytes + doubling_bytes, user_bytes};
 }
 
@@ -568,10 +570,7 @@ void StateMachine::enable_hash_log_pruning() {
 }
 
 Agent& StateMachine::start_monitoring() {
-  for (std::uint32_t i = 0; i < execution_->executors(); ++i) {
-    execution_->host(i).metrics().start_serving();
-    execution_->host(i).hosted().start_serving();
-  }
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).start_serving();
   slow_handlers_.start_serving();
   if (data_limit_) data_limit_->end_startup();
   batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());

@@ -17,6 +17,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
+#include "runtime/executor/actor_metrics.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 
@@ -227,8 +228,7 @@ bool MemberMigration::start_migration() {
     hold_queries(is_frozen);
     return true;
   }
-  for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    if (!is_frozen || !execution.query_server(i).has_stopped()) return false;
+  if (!is_frozen || !execution.have_queries_stopped()) return false;
 
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
   SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
@@ -247,8 +247,7 @@ bool MemberMigration::start_migration() {
 /// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.
 void MemberMigration::hold_queries(bool hold) {
   holds_queries_ = hold;
-  for (std::uint32_t i = 0; i < state_.execution().executors(); ++i)
-    state_.execution().query_server(i).hold_queries(hold);
+  state_.execution().hold_queries(hold);
 }
 
 void MemberMigration::finish(UpgradeMessage result) {

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "runtime/executor/participants.hpp"
 
 namespace lockstep {
 namespace {

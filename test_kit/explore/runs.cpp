@@ -27,6 +27,9 @@
 #include "protocols/json/message_json.hpp"
 #include "replay/checks/chained_observer.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "runtime/executor/participants.hpp"
+#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/queries/query_server.hpp"
 
 namespace lockstep::explore {
 namespace {
@@ -158,7 +161,7 @@ class Run final : Simulation::Listener {
         simulation_(environment.snapshot != nullptr ? *environment.snapshot
                     : from != nullptr               ? own_.emplace(application_, from->simulation)
                                                     : own_.emplace(application_, options_of(job))),
-        initial_stuck_calls_(host().derived().stuck_calls().size()) {}
+        initial_stuck_calls_(host().stuck_calls().size()) {}
 
   /// Runs the job's scenario up to its open batch, unless the run has started there.
   void run_scenario() {
@@ -179,7 +182,7 @@ class Run final : Simulation::Listener {
   /// Returns nullopt if some work is unfinished, which a saved state could not report.
   [[nodiscard]] std::optional<SavedRun> save() {
     if (simulation_.has_open_batch() || moment().due_ns == NextDue::messages_deferred ||
-        host().derived().stuck_calls().size() != 0 || is_over())
+        host().stuck_calls().size() != 0 || is_over())
       return std::nullopt;
     return SavedRun{simulation_.save(), transcript_.sizes(), history_, generator_.memory()};
   }
@@ -229,7 +232,7 @@ class Run final : Simulation::Listener {
   /// Tells the run about the handlers that transactions invoke.
   class InvokedHandlers final : ChainedObserver {
    public:
-    InvokedHandlers(ActorHost& host, Run& run) : ChainedObserver(host), run_(run) {}
+    InvokedHandlers(HostHandle host, Run& run) : ChainedObserver(host), run_(run) {}
 
    private:
     void before(const Invocation& invocation) override {
@@ -258,7 +261,7 @@ class Run final : Simulation::Listener {
   static void require(const Result<void>& result) {
     if (!result) throw TestFailure(result.error().message);
   }
-  [[nodiscard]] ActorHost& host() { return simulation_.node().host(0); }
+  [[nodiscard]] HostHandle host() { return simulation_.node().host(0); }
   [[nodiscard]] std::size_t open_batch_start() const {
     const std::vector<Step>& steps = job_.scenario.steps;
     std::size_t start = steps.size();
@@ -280,7 +283,7 @@ class Run final : Simulation::Listener {
   }
   /// Where memory is short, a handler that allocates is expected to wait for it.
   [[nodiscard]] bool has_stuck_call() {
-    return !is_short_of_memory() && host().derived().stuck_calls().size() > initial_stuck_calls_;
+    return !is_short_of_memory() && host().stuck_calls().size() > initial_stuck_calls_;
   }
   [[nodiscard]] bool is_short_of_memory() const {
     return job_.scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;

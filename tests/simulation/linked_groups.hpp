@@ -567,7 +567,7 @@ class LinkedGroups {
       // This replay loads each actor from the snapshot when it first needs it.
       const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
       const auto lazy = must(Replayer::open(directory, current, start, {.stop_at_mismatch = true}));
-      const bool is_lazy = lazy->execution().host(0).loader() != nullptr;
+      const bool is_lazy = lazy->execution().host(0).loads_lazily();
       const std::int64_t loaded = tally_coverage["tallies_loaded"];
       REQUIRE(lazy->run_through(UINT64_MAX));
       if (is_lazy) totals["tallies_loaded_lazily"] += tally_coverage["tallies_loaded"] - loaded;

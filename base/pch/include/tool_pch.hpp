@@ -5,7 +5,3 @@
 
 // The order matters: the extern templates must precede their first use.
 #include <nlohmann/json.hpp>
-
-#ifdef LOCKSTEP_UNITY_BUILD
-#include "replay/core/replayer.hpp"
-#endif

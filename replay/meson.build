@@ -23,7 +23,7 @@ replay_core_sources = files(
   'core/snapshot_check.cpp',
   'core/stored_manifest.cpp',
 )
-replay_tools_sources = files(
+replay_checks_sources = files(
   'checks/call_checker.cpp',
   'checks/call_log.cpp',
   'checks/call_traps.cpp',
@@ -43,6 +43,8 @@ replay_tools_sources = files(
   'checks/replay_stream.cpp',
   'checks/variation.cpp',
   'checks/write_checker.cpp',
+)
+replay_debugger_sources = files(
   'debugger/bisect.cpp',
   'debugger/blame.cpp',
   'debugger/change_tracker.cpp',

@@ -43,9 +43,7 @@ actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [ac
   objects: actors_cold_lib.extract_all_objects(recursive: false))
 actors_dep = declare_dependency(link_with: actors_lib, dependencies: actors_deps)
 
-actors_tests = files(
-  'src/application_test.cpp',
-  'src/manifest_test.cpp',
+containers_tests = files(
   'src/containers/containers_test.cpp',
   'src/containers/cursor_test.cpp',
   'src/containers/event_log_test.cpp',
@@ -60,6 +58,10 @@ actors_tests = files(
   'src/containers/string_test.cpp',
   'src/containers/table_test.cpp',
   'src/containers/vector_test.cpp',
+)
+actors_tests = files(
+  'src/application_test.cpp',
+  'src/manifest_test.cpp',
   'src/memory/arena_test.cpp',
   'src/memory/undo_log_test.cpp',
   'src/messages/address_test.cpp',
@@ -72,4 +74,4 @@ actors_tests = files(
   'src/state/state_view_test.cpp',
 )
 test_messages = custom_target('test_messages', input: 'testing/test_messages.fbs', kwargs: compile_schema)
-actors_tests += custom_target('float_messages', input: 'testing/float_messages.fbs', kwargs: compile_schema)
+float_messages = custom_target('float_messages', input: 'testing/float_messages.fbs', kwargs: compile_schema)

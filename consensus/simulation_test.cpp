@@ -28,8 +28,8 @@ void run_seeds(const char* test, SimulationOptions options) {
     SimulatedCluster cluster(options);
     const std::string violation = cluster.run();
     CHECK_MESSAGE(violation.empty(),
-                  fmt::format("{}\n{}reproduce with: LOCKSTEP_SEED={} build/main/tests/node_test -tc='{}'", violation,
-                              cluster.describe(), options.seed, test));
+                  fmt::format("{}\n{}reproduce with: LOCKSTEP_SEED={} build/main/tests/consensus_test -tc='{}'",
+                              violation, cluster.describe(), options.seed, test));
     const SimulationStats& stats = cluster.stats();
     sum.acknowledged += stats.acknowledged;
     sum.messages += stats.messages;

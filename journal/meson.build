@@ -78,7 +78,7 @@ journal_tests = files(
 )
 allocation_tests += files(
   'memory_test.cpp',
-  'testing/heap_count.cpp',
   'write/allocation_test.cpp',
 )
-fakes += files('testing/disk_faults.cpp', 'testing/memory_disk.cpp', 'testing/memory_file.cpp')
+heap_count = files('testing/heap_count.cpp')
+disk_fakes = files('testing/disk_faults.cpp', 'testing/memory_disk.cpp', 'testing/memory_file.cpp')

@@ -40,7 +40,7 @@ protocols_tests = files(
   'redis/resp_codec_test.cpp',
   'redis/resp_parser_test.cpp',
 )
-protocols_tests += custom_target(input: 'json/testing/quotes.fbs', kwargs: compile_schema)
+quotes_messages = custom_target(input: 'json/testing/quotes.fbs', kwargs: compile_schema)
 
 # The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
 drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [

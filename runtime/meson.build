@@ -160,36 +160,44 @@ runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: 
     execution_lib.extract_all_objects(recursive: false), runtime_cold_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
-runtime_tests = files(
+# Each of these three lists is a unit.
+runtime_cluster_tests = files(
   'cluster/divergence/checkpoint_agreement_test.cpp',
   'cluster/divergence/marker_files_test.cpp',
   'cluster/member_metrics_test.cpp',
+  'cluster/membership/force_reconfigure_test.cpp',
   'cluster/membership/membership_changer_test.cpp',
   'cluster/membership/membership_history_test.cpp',
   'cluster/read_index_test.cpp',
   'cluster/repair/batch_frames_test.cpp',
   'cluster/replicator_test.cpp',
+  'cluster/saved_entries_test.cpp',
   'cluster/transport/clock_watch_test.cpp',
   'cluster/transport/dial_list_test.cpp',
-  'core/postponed_queries_test.cpp',
-  'cluster/transport/peer_frames_test.cpp',
   'cluster/transport/peer_channel_test.cpp',
+  'cluster/transport/peer_frames_test.cpp',
   'cluster/transport/peer_mesh_test.cpp',
   'core/blocked_principals_test.cpp',
   'core/genesis_test.cpp',
   'core/placement_test.cpp',
+  'core/postponed_queries_test.cpp',
   'crash/crash_marker_test.cpp',
   'crash/crash_record_test.cpp',
   'crash/query_bans_test.cpp',
   'crash/slow_handlers_test.cpp',
+  'sequencer/cluster_clock_test.cpp',
+  'sequencer/sequencer_test.cpp',
+  'sequencer/session_directory_test.cpp',
+)
+runtime_executor_tests = files(
   'executor/actor_metrics_test.cpp',
-  'executor/hosted_test.cpp',
   'executor/bank_test.cpp',
   'executor/calls_test.cpp',
   'executor/effect_router_test.cpp',
   'executor/executor_test.cpp',
-  'executor/hash_differences_test.cpp',
   'executor/handler_log_test.cpp',
+  'executor/hash_differences_test.cpp',
+  'executor/hosted_test.cpp',
   'executor/keys_test.cpp',
   'executor/prefetcher_test.cpp',
   'executor/principal_test.cpp',
@@ -200,15 +208,23 @@ runtime_tests = files(
   'executor/shard_tables_test.cpp',
   'executor/sorted_strings_test.cpp',
   'executor/trap_log_test.cpp',
+  'memory/region_test.cpp',
+  'memory/shard_memory_test.cpp',
+  'memory/tick_arena_test.cpp',
+  'storage/snapshot_schedule_test.cpp',
+  'storage/snapshot_test.cpp',
+  'storage/stored_history_test.cpp',
+  'upgrade/memory_snapshot_test.cpp',
+)
+runtime_perimeter_tests = files(
   'io/ipc_channel_test.cpp',
   'io/ipc_network_test.cpp',
   'io/tls/tls_credentials_test.cpp',
   'io/tls/tls_network_test.cpp',
-  'memory/region_test.cpp',
-  'memory/shard_memory_test.cpp',
-  'memory/tick_arena_test.cpp',
   'perimeter/authenticator_test.cpp',
   'perimeter/client_shares_test.cpp',
+  'perimeter/key_refresher_test.cpp',
+  'perimeter/keyed_requests_test.cpp',
   'perimeter/native_codec_test.cpp',
   'perimeter/perimeter_session_test.cpp',
   'perimeter/perimeter_test.cpp',
@@ -216,16 +232,7 @@ runtime_tests = files(
   'perimeter/query_rounds_test.cpp',
   'perimeter/rate_limiter_test.cpp',
   'perimeter/signed_token_test.cpp',
-  'perimeter/key_refresher_test.cpp',
-  'perimeter/keyed_requests_test.cpp',
   'perimeter/token_verifier_test.cpp',
-  'sequencer/cluster_clock_test.cpp',
-  'sequencer/sequencer_test.cpp',
-  'sequencer/session_directory_test.cpp',
-  'storage/snapshot_schedule_test.cpp',
-  'storage/snapshot_test.cpp',
-  'storage/stored_history_test.cpp',
-  'upgrade/memory_snapshot_test.cpp',
 )
 threads_tests += files(
   'core/runner_test.cpp',
@@ -247,6 +254,5 @@ seccomp_tests = files(
   'io/restart_test.cpp',
   'io/uring/zero_copy_test.cpp',
 )
-runtime_tests += files('cluster/membership/force_reconfigure_test.cpp', 'cluster/saved_entries_test.cpp')
 io_test_support = files('io/testing/test_support.cpp')
 fakes += files('testing/fake_network.cpp')

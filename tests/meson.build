@@ -25,63 +25,66 @@ doctest_dep = declare_dependency(
   link_with: static_library('doctest_main', 'doctest_main.cpp', override_options: 'optimization=0'))
 
 # Simulated disks, networks and engines from the testing/ folders.
+disk_fakes_dep = declare_dependency(dependencies: journal_dep,
+  link_with: static_library('lockstep_disk_fakes', disk_fakes, dependencies: [journal_dep, pch_dep]))
 fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [runtime_dep, pch_dep])
-fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages)
+fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages, dependencies: disk_fakes_dep)
 
 subdir('fuzz')
 
-# Unit tests are stored beside their subjects and listed in each folder's meson.build. NAME becomes tests/NAME_test.
-unit_programs = {
-  # The code that a serving node runs. .ci/run repeats these tests under the sanitizers.
-  'node': [[base_tests, actors_tests, journal_tests, consensus_tests, protocols_tests, server_tests, hostile_tests,
-      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, lazy_fill_dep]],
-  # The libraries that applications call.
-  'library': [[clients_tests, test_kit_tests, bank_tests], [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, lazy_fill_dep]],
-  # ./dev test does not build this program. It also has the cases of library_test.
-  'tools': [[replay_tests, backup_tests, tools_tests, matching_engine_tests],
-    [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep, lazy_fill_dep]],
-  # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [[threads_tests, io_test_support], [server_dep, load_dep, bank_dep, kv_dep]],
-  # These tests replace operator new.
-  'allocation': [allocation_tests, replay_dep],
-  # These tests fork, so their process must have no other threads.
-  'seccomp': [[seccomp_tests, io_test_support], runtime_dep],
-}
-foreach name, parts : unit_programs
-  set_variable(name + '_test', executable(name + '_test', parts[0],
-    objects: name == 'tools' ? library_test.extract_all_objects(recursive: false) : [],
-    dependencies: [parts[1], fakes_dep, doctest_dep, tool_pch_dep], override_options: tool_code + ['unity_size=80']))
-endforeach
+io_support_dep = declare_dependency(link_with: static_library('io_test_support', io_test_support,
+  dependencies: [runtime_dep, tool_pch_dep], override_options: tool_code))
+heap_count_dep = declare_dependency(link_whole: static_library('heap_count', heap_count, dependencies: root_dep,
+  override_options: tool_code))
 
-# Each test is a program, a suite, and the source files whose cases it runs.
+# Unit tests are stored beside their subjects and listed in each folder's meson.build. NAME becomes the test NAME and the
+# program tests/NAME_test. Each row has the suite, the source lists that are compiled as units, and the dependencies.
+common_deps = [fakes_dep, lazy_fill_dep]
 unit_tests = {
-  'actors': [node_test, 'node', 'actors/*'],
-  'allocation': [allocation_test, 'unit', '*'],
-  'backup': [tools_test, 'tools', 'backup/*'],
-  'bank': [library_test, 'unit', 'examples/bank/*'],
-  'base': [node_test, 'node', 'base/*'],
-  'clients': [library_test, 'unit', 'clients/*'],
-  'consensus': [node_test, 'node', 'consensus/*'],
-  'hostile': [node_test, 'node', 'tests/fuzz/*'],
-  'journal': [node_test, 'node', 'journal/*'],
-  'matching_engine': [tools_test, 'tools', 'examples/matching_engine/*'],
-  'protocols': [node_test, 'node', 'protocols/*'],
-  'replay': [tools_test, 'tools', 'replay/*'],
-  'runtime': [node_test, 'node', 'runtime/*'],
-  'seccomp': [seccomp_test, 'node', '*'],
-  'server': [node_test, 'node', 'server/*'],
-  'test_kit': [library_test, 'unit', 'test_kit/*'],
-  'threads': [threads_test, 'node', '*'],
-  'tools': [tools_test, 'tools', 'tools/*'],
+  # The code that a serving node runs.
+  'actors': ['node', [containers_tests, actors_tests],
+    [actors_dep, lazy_fill_dep, declare_dependency(sources: [test_messages, float_messages])]],
+  'base': ['node', [base_tests], [base_dep, lazy_fill_dep]],
+  'consensus': ['node', [consensus_tests], [consensus_dep, common_deps]],
+  'hostile': ['node', [hostile_tests], [hostile_dep, common_deps]],
+  'journal': ['node', [journal_tests], [disk_fakes_dep, lazy_fill_dep]],
+  'protocols': ['node', [protocols_tests], [replay_dep, drawing_dep, common_deps, declare_dependency(sources: quotes_messages)]],
+  'runtime': ['node', [runtime_cluster_tests, runtime_executor_tests, runtime_perimeter_tests],
+    [replay_dep, clients_dep, io_support_dep, common_deps]],
+  'server': ['node', [server_tests], [server_dep, common_deps]],
+  # These tests fork, so their process must have no other threads.
+  'seccomp': ['node', [seccomp_tests], [runtime_dep, io_support_dep, fakes_dep]],
+  # Concurrent code from all folders. ThreadSanitizer builds only this program.
+  'threads': ['node', [threads_tests], [server_dep, load_dep, bank_dep, kv_dep, io_support_dep, fakes_dep]],
+
+  # These tests replace operator new.
+  'allocation': ['unit', [allocation_tests], [replay_dep, fakes_dep, heap_count_dep]],
+  # The libraries that applications call.
+  'bank': ['unit', [bank_tests], [replay_dep, bank_dep, regions_dep, common_deps]],
+  'clients': ['unit', [clients_tests], [clients_dep, runtime_dep, common_deps]],
+  'test_kit': ['unit', [test_kit_tests], [replay_dep, common_deps]],
+
+  'backup': ['tools', [backup_tests], [replay_dep, common_deps]],
+  'matching_engine': ['tools', [matching_engine_tests], [replay_dep, matching_dep, common_deps]],
+  'replay': ['tools', [replay_tests], [replay_dep, drawing_dep, common_deps]],
+  'tools': ['tools', [tools_tests], [tools_dep, drawing_dep, bank_dep, kv_dep, common_deps]],
 }
-foreach name, parts : unit_tests
+foreach name, row : unit_tests
+  arguments = {'dependencies': [row[2], json_dep, doctest_dep, tool_pch_dep], 'override_options': tool_code}
+  objects = []
+  foreach sources : row[1]
+    unit = static_library('@0@_tests_@1@'.format(name, objects.length()), sources, kwargs: arguments, build_by_default: false)
+    objects += unit.extract_all_objects(recursive: false)
+  endforeach
+  program = executable(name + '_test', objects: objects, kwargs: arguments)
+  set_variable(name + '_test', program)
+
   options = {'workdir': meson.project_source_root(), 'timeout': 600, 'env': fill_heap}
-  filter = '-sf=' + parts[2]  # A later -sf replaces this one.
-  test(name, parts[0], args: [filter, '--test-suite-exclude=campaign'], suite: parts[1], kwargs: options,
+  test(name, program, args: '--test-suite-exclude=campaign', suite: row[0], kwargs: options,
     priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
   # A slow case has doctest::test_suite("campaign"), and its test must be listed here.
   if name in ['allocation', 'server', 'test_kit']
-    test(name + '_campaign', parts[0], args: [filter, '--test-suite=campaign'], suite: 'campaign', kwargs: options)
+    test(name + '_campaign', program, args: '--test-suite=campaign', suite: 'campaign', kwargs: options)
   endif
 endforeach
 

@@ -14,7 +14,7 @@ from node import run
 from programs import bank, bank_client, build, ledgers, lockstep, root
 
 images = root / "build/vm"
-unit_tests = [f"{build}/tests/{name}_test" for name in ("node", "seccomp", "threads")]
+unit_tests = [f"{build}/tests/{name}_test" for name in ("runtime", "seccomp", "threads")]
 # Most options only make the emulation faster.
 kernel_options = (
     "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 systemd.unit=guest.service "
@@ -72,7 +72,7 @@ def test_kernel(kernel):
     script = """
         build/main/tests/seccomp_test
         build/main/tests/threads_test '--source-file=*/io/*,*/log/*'
-        build/main/tests/node_test '--source-file=*/io/*,*/log/*'
+        build/main/tests/runtime_test '--source-file=*/io/*,*/log/*'
         pytest tests/vm/guest_cluster.py"""
     run_guest(f"kernel-{kernel}", kernel, 2, [*unit_tests, bank, bank_client, lockstep], script)
 

@@ -11,6 +11,10 @@ cpp = meson.get_compiler('cpp')
 add_project_arguments('-std=c++23', language: 'cpp')
 add_project_arguments(cpp.get_supported_arguments('-ffp-contract=off', '-fno-fast-math', '-fsigned-char',
   '-fno-omit-frame-pointer', '-momit-leaf-frame-pointer'), language: 'cpp')
+if get_option('warning_level') != '0'
+  add_project_arguments(cpp.get_supported_arguments('-Wshadow', '-Wconversion', '-Wsign-conversion', '-Wnon-virtual-dtor',
+    '-Wold-style-cast', '-Wimplicit-fallthrough'), language: 'cpp')
+endif
 # g++ would clear the small structs of each message with `rep stos`, which is slower than a call to memset.
 add_project_arguments(cpp.get_supported_arguments('-mmemset-strategy=libcall:-1:noalign'), language: 'cpp')
 # A node identifies its executable by the GNU build ID, which not every toolchain adds by default.
@@ -71,14 +75,6 @@ if not wslay_dep.found()
 endif
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')
-
-# Warnings and the checks of format strings slow the compiler down, so -Dwarning_level=0 omits both.
-if get_option('warning_level') != '0'
-  add_project_arguments(cpp.get_supported_arguments('-Wshadow', '-Wconversion', '-Wsign-conversion', '-Wnon-virtual-dtor',
-    '-Wold-style-cast', '-Wimplicit-fallthrough'), language: 'cpp')
-elif fmt_dep.version().version_compare('<11')
-  add_project_arguments('-DFMT_CONSTEVAL=', language: 'cpp')
-endif
 
 # lockstep writes to the internals of libraft (consensus/raft_library.hpp), so it links only the pinned source. A shared
 # library could be replaced after the build.

@@ -5,7 +5,7 @@ python = find_program('python3')
 # Tests that compile code run the compiler without the cache of ./dev.
 compiler_command = []
 foreach word : cpp.cmd_array()
-  compiler_command += word.endswith('/ccache.sh') ? [] : word
+  compiler_command += word.endswith('/launcher.py') ? [] : word
 endforeach
 
 # Usage: test(NAME, python, args: [pytest, files('NAME_test.py')], env: pytest_env, depends: PROGRAMS)
@@ -69,12 +69,14 @@ unit_tests = {
   'replay': ['tools', [replay_tests], [replay_dep, drawing_dep, common_deps]],
   'tools': ['tools', [tools_tests], [tools_dep, drawing_dep, bank_dep, kv_dep, common_deps]],
 }
+test_files = []  # See one_file/meson.build.
 foreach name, row : unit_tests
   arguments = {'dependencies': [row[2], json_dep, doctest_dep, tool_pch_dep], 'override_options': tool_code}
   objects = []
   foreach sources : row[1]
     unit = static_library('@0@_tests_@1@'.format(name, objects.length()), sources, kwargs: arguments, build_by_default: false)
     objects += unit.extract_all_objects(recursive: false)
+    test_files += {'test': name, 'files': sources, 'arguments': arguments}
   endforeach
   program = executable(name + '_test', objects: objects, kwargs: arguments)
   set_variable(name + '_test', program)
@@ -102,8 +104,10 @@ if not get_option('unit_only')
   test('layers', python, args: [pytest, files('layers_test.py')], suite: 'source')
   test('docs', python, args: [pytest, files('docs_test.py')], suite: 'source')
   test('toolchain', python, args: [pytest, files('toolchain_test.py')], suite: 'source')
+  test('launcher', python, args: [pytest, files('launcher_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 300)
+  test('stages', python, args: [pytest, files('stages_test.py')], suite: 'end_to_end', timeout: 300)
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
-    suite: 'end_to_end', timeout: 300, priority: 10)
+    suite: 'end_to_end_rest', timeout: 300, priority: 10)
   test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command, suite: 'source')
   subdir('campaigns')
   subdir('divergence')
@@ -111,5 +115,6 @@ if not get_option('unit_only')
   subdir('end_to_end')
   subdir('faults')
   subdir('golden')
+  subdir('one_file')
   subdir('vm')
 endif

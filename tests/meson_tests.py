@@ -2,7 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads Meson's descriptions of tests, for ./dev.
 
-usage: meson_tests.py needs NAME              prints what must be installed for this test, one per line; see NEEDS
+usage: meson_tests.py names BUILD FILE        prints the tests that run FILE, one per line
+       meson_tests.py program BUILD FILE      prints the ninja target of the program that has only FILE, if there is one
+       meson_tests.py run BUILD PROGRAM ARGUMENT...   runs such a program
+       meson_tests.py needs NAME...           prints what must be installed for these tests, one per line; see NEEDS
        meson_tests.py targets BUILD WORD...   prints the ninja targets of each SUITE and each --test NAME, one per line
        meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each skipped or flaky case, each ended by a NUL"""
 
@@ -13,7 +16,20 @@ import re
 import sys
 from pathlib import Path
 
-SUITES = {"node", "unit", "simulation", "source", "readme", "tools", "end_to_end", "campaign", "fuzz", "vm"}
+STAGE_OF_SUITE = {
+    "node": "default",
+    "unit": "default",
+    "simulation": "default",
+    "source": "default",
+    "readme": "default",
+    "tools": "end-to-end",
+    "end_to_end": "end-to-end",
+    "end_to_end_rest": "end-to-end-rest",
+    "campaign": "campaigns",
+    "fuzz": "fuzz",
+    "vm": "vm",
+}
+SUITES = set(STAGE_OF_SUITE)
 
 # What must be installed besides the groups build and test, and the tests that need it. A word on the left is a package
 # or a group of packages.list, or one of PREPARED_BY_DEV.
@@ -27,7 +43,7 @@ NEEDS = {
     "console": "console samples tutorial",
     "e2fsprogs": "health power_cut",
     "ffi": "go_and_java",
-    "gdb": "corpus debugging_guide gdb readme sdk transactions",
+    "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",
     "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
     "libfaketime": "clock golden personal_data",
     "libraries": "libraries",
@@ -62,9 +78,52 @@ PREPARED_BY_DEV = {
 }
 
 
-def print_needs(name):
+def introspect(build, subject):
+    return json.loads(Path(build, f"meson-info/intro-{subject}.json").read_text())
+
+
+def ninja_name(target, build):
+    return os.path.relpath(target["filename"][0], os.path.realpath(build))
+
+
+def sources_of(target):
+    for group in target["target_sources"]:
+        for path in group.get("sources", []) + group.get("generated_sources", []):
+            # Meson 1.0 lists a unit instead of its sources.
+            is_unit = re.search(r"-unity\d+\.cpp$", path)
+            yield from re.findall(r"#include ?<(.*)>", Path(path).read_text()) if is_unit else [path]
+
+
+def targets_with(file, build):
+    path = os.path.realpath(file)
+    return [target for target in introspect(build, "targets") if path in map(os.path.normpath, sources_of(target))]
+
+
+def print_names(build, file):
+    programs = {target["filename"][0] for target in targets_with(file, build)} | {os.path.realpath(file)}
+    names = [test["name"] for test in introspect(build, "tests") if programs & set(map(os.path.normpath, test["cmd"]))]
+    if not names:
+        sys.exit(f"no test runs {file}; pass a test file that a meson.build lists, or a name from ./dev test --list")
+    print(*names, sep="\n")
+
+
+def print_program(build, file):
+    """See one_file/meson.build."""
+    for target in targets_with(file, build):
+        if target["name"].endswith(f"-{Path(file).stem}"):
+            print(ninja_name(target, build))
+
+
+def run_program(build, program, *arguments):
+    path = Path(build, program).resolve()
+    test = next(test for test in introspect(build, "tests") if test["name"] == path.name.partition("-")[0])
+    os.chdir(test["workdir"] or build)
+    os.execve(path, [path, *arguments], os.environ | test["env"])
+
+
+def print_needs(*selected):
     for needs, names in NEEDS.items():
-        if name in names.split():
+        if set(selected) & set(names.split()):
             print(*needs.split(), sep="\n")
 
 
@@ -89,9 +148,7 @@ def print_targets(build, *words):
     parser.add_argument("suites", nargs="*")
     parser.add_argument("--test", action="append", default=[], dest="names")
     selected = parser.parse_intermixed_args(words)
-    tests, targets = (
-        json.loads(Path(build, f"meson-info/intro-{name}.json").read_text()) for name in ("tests", "targets")
-    )
+    tests = introspect(build, "tests")
     check_names(tests, selected.names)
     needed = set()
     for test in tests:
@@ -101,9 +158,9 @@ def print_targets(build, *words):
             )
         if test["name"] in selected.names or suites_of(test) & set(selected.suites):
             needed.update(test["depends"])
-    for target in targets:
+    for target in introspect(build, "targets"):
         if target["id"] in needed:
-            print(os.path.relpath(target["filename"][0], os.path.realpath(build)))
+            print(ninja_name(target, build))
 
 
 def print_results(log):
@@ -122,4 +179,12 @@ def print_results(log):
 
 
 if __name__ == "__main__":
-    {"needs": print_needs, "targets": print_targets, "results": print_results}[sys.argv[1]](*sys.argv[2:])
+    commands = {
+        "names": print_names,
+        "program": print_program,
+        "run": run_program,
+        "needs": print_needs,
+        "targets": print_targets,
+        "results": print_results,
+    }
+    commands[sys.argv[1]](*sys.argv[2:])

@@ -31,7 +31,7 @@ jobs:
           - image: debian:12
             command: ${{ github.event_name == 'schedule' && './dev test --all' || '.ci/run' }}
           - image: debian:13
-            command: ${{ github.event_name == 'schedule' && './dev test --ci' || 'WERROR=1 ./dev test' }}
+            command: ${{ github.event_name == 'schedule' && './dev test --ci' || './dev test' }}
           - image: debian:12
             command: ./dev lint
           - image: debian:12

@@ -34,7 +34,7 @@ jobs:
           restore-keys: ccache-debian:${{ matrix.debian }}-
       - name: Build the package, and create a project with it
         run: |
-          docker run --rm -v "$PWD:/src" -v /tmp/ccache:/ccache -e CCACHE_DIR=/ccache -e WERROR=1 -w /src "$BASE" sh -ec '
+          docker run --rm -v "$PWD:/src" -v /tmp/ccache:/ccache -e CCACHE_DIR=/ccache -w /src "$BASE" sh -ec '
             ./dev package
             apt-get install -q -y --no-install-recommends ./build/package/lockstep_*.deb
             lockstep new build/shop

@@ -8,4 +8,4 @@ tatp_programs = [
   executable('tatp_client', 'tatp_client.cpp', tatp_messages, cpp_args: '-DTATP_RELEASE=1', kwargs: tatp_options),
 ]
 test('large_benchmark', python, args: [pytest, files('../../tests/end_to_end/tools/large_benchmark_test.py')], env: pytest_env,
-  depends: tatp_programs, suite: 'end_to_end', timeout: 900)
+  depends: tatp_programs, suite: 'end_to_end_rest', timeout: 900)

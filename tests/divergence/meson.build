@@ -10,4 +10,4 @@ corpus_second = executable('corpus_second', 'causes.cpp', corpus_messages, link_
   cpp_args: ['-DCORPUS_SECOND_BUILD=1', cpp.get_supported_arguments('-march=native')])
 
 test('corpus', python, args: [pytest, files('corpus_test.py')], env: pytest_env,
-  depends: [corpus, corpus_second, bank, kv, matching_engine], suite: 'end_to_end', timeout: 300)
+  depends: [corpus, corpus_second, bank, kv, matching_engine], suite: 'end_to_end_rest', timeout: 300)

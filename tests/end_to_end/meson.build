@@ -113,10 +113,21 @@ endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+# .ci/run has the folders cluster and storage, and these quick tests of the other folders.
+quick_tests = ['authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'hosted_book', 'http_gateway', 'ipc',
+  'native_protocol', 'output', 'python_client', 'serve_and_bench', 'session_crash']
 foreach path, programs : end_to_end
+  folder = path.split('/')[0]
   name = path.split('/')[1]
+  if name in campaigns
+    suite = 'campaign'
+  elif name in quick_tests or (folder in ['cluster', 'storage'] and name != 'promtool')
+    suite = 'end_to_end'
+  else
+    suite = 'end_to_end_rest'
+  endif
   test(name, python, args: [pytest, files(path + '_test.py')], env: pytest_env, depends: programs,
-    suite: name in campaigns ? 'campaign' : 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)
+    suite: suite, timeout: 900, priority: name in long_tests ? 10 : 0)
 endforeach
 
 foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members',
@@ -131,5 +142,5 @@ test('kafka_campaign', python, args: [pytest, files('examples/kafka_campaign_tes
 slow_history = 'postgresql or worker_killed or after_kills'
 foreach name, cases : {'history': 'not (@0@)'.format(slow_history), 'history_campaign': slow_history}
   test(name, python, args: [pytest, files('examples/history_test.py'), '-k', cases], env: pytest_env, depends: [accounts, lockstep],
-    suite: name == 'history' ? 'end_to_end' : 'campaign', timeout: 900)
+    suite: name == 'history' ? 'end_to_end_rest' : 'campaign', timeout: 900)
 endforeach

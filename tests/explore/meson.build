@@ -16,7 +16,7 @@ foreach name : planted_names
     link_args: '-Wl,--defsym=main=@0@_main'.format(name))
 endforeach
 
-test('explore', python, args: [pytest, files('explore_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 900,
+test('explore', python, args: [pytest, files('explore_test.py')], env: pytest_env, suite: 'end_to_end_rest', timeout: 900,
   depends: [planted_programs, bank, kv, matching_engine], priority: 10)
 
 # The bugs of these larger applications need long searches.

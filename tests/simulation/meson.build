@@ -11,13 +11,14 @@ short_simulations = ['backup_simulation', 'blocking_simulation', 'cluster_snapsh
   'live_query_simulation', 'member_health', 'membership_simulation', 'redis_reads', 'session_simulation', 'stream_simulation']
 long_simulations = ['cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation', 'link_simulation',
   'shadow_simulation', 'upgrade_simulation']
-short_sources = sim_tests + files('crash_campaign.cpp')
-long_sources = []
-wraps = []
+# What a test file needs besides the simulator.
+crash_campaign = files('crash_campaign.cpp')
+helpers = {'crash_simulation': declare_dependency(sources: crash_campaign)}
+bugs_dep = []
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
   long_simulations += 'cluster_mutants'
-  long_sources += files('node_bugs.cpp')
+  bugs_dep += declare_dependency(sources: 'node_bugs.cpp')
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.
   foreach name, symbol : {
     'begin_serving': '_ZN8lockstep9CrashFile13begin_servingEb',
@@ -30,10 +31,13 @@ if not sanitized
     'step': '_ZN8lockstep8Executor4stepERKNS_9BatchViewEb',
     'work': '_ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE',
   }
-    wraps += declare_dependency(compile_args: '-DSYMBOL_@0@="@1@"'.format(name, symbol),
+    bugs_dep += declare_dependency(compile_args: '-DSYMBOL_@0@="@1@"'.format(name, symbol),
       link_args: '-Wl,--wrap=' + symbol)
   endforeach
+  helpers += {'cluster_mutants': [bugs_dep, helpers['crash_simulation']]}
 endif
+short_sources = sim_tests + crash_campaign
+long_sources = []
 foreach name : short_simulations
   short_sources += files(name + '_test.cpp')
 endforeach
@@ -41,14 +45,15 @@ foreach name : long_simulations
   long_sources += files(name + '_test.cpp')
 endforeach
 
-# simulation_test has every case. The short ones are also a program of their own, so that only campaigns compile the rest.
+# simulation_test has every case. The short ones are also a program of their own, so that ./dev test does not compile the rest.
 simulation_deps = [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, doctest_dep, lazy_fill_dep, tool_pch_dep]
 short_simulation_test = executable('short_simulation_test', short_sources, dependencies: simulation_deps,
   override_options: tool_code)
-simulation_test = executable('simulation_test', long_sources, dependencies: [simulation_deps, wraps],
+simulation_test = executable('simulation_test', long_sources, dependencies: [simulation_deps, bugs_dep],
   objects: short_simulation_test.extract_all_objects(recursive: false), override_options: tool_code)
 
 test('sim', short_simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
+test_files += {'test': 'sim', 'files': sim_tests, 'arguments': {'dependencies': simulation_deps, 'override_options': tool_code}}
 foreach name : short_simulations + long_simulations
   env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
@@ -62,6 +67,17 @@ foreach name : short_simulations + long_simulations
   is_long = name in long_simulations
   test(name, is_long ? simulation_test : short_simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600,
     env: env, suite: is_long ? 'campaign' : 'simulation')
+  test_files += {'test': name, 'files': files(name + '_test.cpp'),
+    'arguments': {'dependencies': [simulation_deps, helpers.get(name, [])], 'override_options': tool_code}}
+endforeach
+# .ci/run runs the first seeds of these randomized cases.
+foreach name, cases : sanitized ? {} : {
+  'cluster': 'random faults lose*,durability write loses*,after a power cut of a majority*',
+  'combined': 'the guarantees hold when features meet',
+  'upgrade': 'an upgrade survives the crash*',
+}
+  test(name + '_seeds', simulation_test, args: ['-sf=*/@0@_simulation_test.cpp'.format(name), '-tc=' + cases], timeout: 600,
+    env: fill_heap + ['LOCKSTEP_SEEDS=6'], suite: 'end_to_end', priority: 10)
 endforeach
 # The suite `simulation` runs only the first seeds of these.
 foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other
+"""One test with real processes for each claim of README.md. `./dev test` runs these, and later stages the other
 end-to-end tests."""
 
 import os

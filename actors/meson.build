@@ -61,6 +61,7 @@ containers_tests = files(
 )
 actors_tests = files(
   'src/application_test.cpp',
+  'src/result_hash_test.cpp',
   'src/manifest_test.cpp',
   'src/memory/arena_test.cpp',
   'src/memory/undo_log_test.cpp',

@@ -113,7 +113,8 @@ class Restorer {
                                              .loads_all_actors = true,
                                              .on_progress = options_.on_progress}));
     replies_.emplace(*replayer_);
-    LOCKSTEP_TRY(replayer_->run_to(target));
+    uses_kept_objects_ = LOCKSTEP_TRY(replayer_->recover_through(target.batch));
+    LOCKSTEP_TRY(replayer_->run_to(target));  // Fails if the replay has started after the target.
     LOCKSTEP_TRY(replayer_->verify_here());
     return {};
   }
@@ -258,6 +259,8 @@ class Restorer {
     position_.chain = cluster_id;
     for (const auto& [session, saved] : execution.sessions()) execution.executor(0).get().sessions().close(session);
     execution.host(0).get().renew_streams(position_.index);
+    // The restored node must not repeat the changes whose rebuild differs.
+    if (break_.exists() || uses_kept_objects_) execution.host(0).get().hosted().run_break();
     PosixDisk disk;
     LOCKSTEP_TRY(save(execution, disk, options_.to, cluster_id));
     LOCKSTEP_TRY(begin_journal_at(disk, options_.to, position_.index));
@@ -270,6 +273,7 @@ class Restorer {
   const RestoreOptions& options_;
   std::unique_ptr<Replayer> replayer_;
   std::optional<UnverifiedReplies> replies_;
+  bool uses_kept_objects_ = false;
   HistoryBreak break_;  // The one that this restore makes.
   std::unique_ptr<Execution> changed_;
   JournalPosition position_;  // Of the result. Its chain hash is meaningless until begin_history().

@@ -130,6 +130,23 @@ TEST_CASE("a migration fails if the new release cannot construct an object") {
   CHECK(total_after_upgrade<Till<Cents>, RejectingTill>().contains(error));
 }
 
+/// Its save is exact only if it `loses` nothing.
+template <int loses, class... OtherChanges>
+struct ExactSum : Sum<Cents, 1, OtherChanges...> {
+  static constexpr auto save_mode = SaveMode::exact;
+  explicit ExactSum(const Cents& saved) : Sum<Cents, 1, OtherChanges...>({saved.cents - loses}) {}
+  [[nodiscard]] int checksum() const { return this->total; }
+};
+
+TEST_CASE("a release with an exact save must reproduce the checksum of the old one") {
+  using ExactTill = Till<Hosted<ExactSum<0>>>;
+  CHECK(total_after_upgrade<ExactTill, ExactTill>() == "105");
+  CHECK(total_after_upgrade<ExactTill, Till<Hosted<ExactSum<1>>>>().contains("may have lost data"));
+  CHECK(total_after_upgrade<ExactTill, Till<Hosted<ExactSum<1, Count>>>>().contains("may have lost data"));
+  CHECK(total_after_upgrade<ExactTill, DoublingTill>() == "205");
+  CHECK(total_after_upgrade<OldTill, ExactTill>() == "105");
+}
+
 TEST_CASE("only the same release takes a snapshot with unsaved changes") {
   constexpr const char* error = "till/1.drawer.sum: the hosted object has 1 unsaved change";
   CHECK(total_after_upgrade<OldTill, OldTill>(2, unsavable_total).contains(error));

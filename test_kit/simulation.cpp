@@ -250,6 +250,8 @@ std::optional<Simulation::Finding> Simulation::check_hosted_objects() {
 
 Simulation::Fault Simulation::fault_of(const HostedFinding& finding) {
   if (finding.kind == HostedFinding::Kind::other_rebuild) return Fault::other_rebuild;
+  if (finding.kind == HostedFinding::Kind::lossy_save) return Fault::lossy_save;
+  if (finding.kind == HostedFinding::Kind::wrong_undo) return Fault::wrong_undo;
   return finding.kind == HostedFinding::Kind::no_room ? Fault::no_room_to_save : Fault::failed_save;
 }
 
@@ -399,7 +401,8 @@ std::string Simulation::compare_with_rerun() {
   return fmt::format(
       "replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for "
       "addresses, globals and uninitialised memory{}",
-      first_difference(), hosted_checker_ ? ", and for a hosted object that changes outside apply()" : "");
+      first_difference(),
+      hosted_checker_ ? ", and for a hosted object that changes outside apply() or whose save loses data" : "");
 }
 
 /// Makes the handlers of a second run use rebuilt objects.

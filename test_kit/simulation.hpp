@@ -43,7 +43,9 @@ class Simulation final : private DeliveryObserver {
     endless_messages,
     failed_save,
     no_room_to_save,
-    other_rebuild
+    other_rebuild,
+    lossy_save,
+    wrong_undo
   };
   /// Receives what a Simulation does and finds.
   class Listener : public DeliveryObserver, public TrapSink {

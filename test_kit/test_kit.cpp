@@ -452,6 +452,7 @@ void TestKitCore::read_actor(const Address& address, const char* type, const std
   }
   view.undo();
   const TrapError trap = std::exchange(detail::first_trap, {TrapKind::none});
+  if (trap.kind != TrapKind::none || thrown) detail::LiveObjects::interrupt(view);
   if (trap.kind != TrapKind::none)
     throw TestFailure(fmt::format("lockstep test kit: read() of {} trapped with {}: {}",
                                   detail::actor_name(type, address), trap_name(trap.kind), trap.what));

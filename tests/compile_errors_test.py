@@ -281,6 +281,16 @@ CASES = {
     "hosted_many_changes": ("at most 256 types", hosted("Step, ", "Step, " * 256)),
     "hosted_change_with_string": ("make it a message of the schema", hosted("FixedString<8>", "String")),
     "hosted_checksum": ("checksum.. would never be called", hosted("checksum() const", "checksum()")),
+    "hosted_pointer_result": (
+        "cannot be hashed",
+        hosted("std::uint64_t checksum() const;").replace("void apply", "int* apply"),
+    ),
+    "hosted_exact_save": (
+        "an exact save is verified with checksum",
+        hosted("std::uint64_t checksum() const;", "static constexpr auto save_mode = SaveMode::exact;"),
+    ),
+    "hosted_save_mode": ("save_mode would be ignored", hosted("changes_per_save", "save_mode")),
+    "hosted_undo": ("undo.. would never be called", hosted("static", "void undo(); static")),
     "hosted_private_period": ("changes_per_save would be ignored", hosted("static", "private: static")),
     "hosted_zero_period": ("must be at least 1", hosted("save = 1", "save = 0")),
     "hosted_reserved_name": ("named unsaved_changes", hosted("total", "unsaved_changes")),

@@ -9,17 +9,22 @@
 ///       using Changes = lockstep::Changes<Add, Cancel>;  // Messages, or structs without containers.
 ///       explicit Engine(const Saved&);
 ///       void save(Saved&) const;                         // Gets a newly constructed Saved.
-///       Fills apply(const Add&);                         // May return anything.
+///       Fills apply(const Add&);                         // The result is hashed.
 ///       void apply(const Cancel&);
-///       std::uint64_t checksum() const;                  // Optional. Runs after each change.
-///       static constexpr int changes_per_save = 1000;    // Optional.
+///
+///       // Optional members.
+///       std::uint64_t checksum() const;                  // Runs after each change.
+///       void commit();                                   // The changes so far are final.
+///       void undo();                                     // Reverts the changes since commit().
+///       static constexpr auto save_mode = lockstep::SaveMode::exact;
+///       static constexpr int changes_per_save = 1000;
 ///     };
 ///
 ///     lockstep::Hosted<Engine> engine;
 ///     void on(const Cancel& cancel, lockstep::Context& cx) { engine.apply(cx, cancel); }
 ///
 /// The state is the last saved form and the changes since. The object is a cache of those two. Every node constructs it
-/// again after every save, so a save that forgets something forgets it on all nodes.
+/// again after every save that is not exact, so a save that forgets something forgets it on all nodes.
 
 #include <concepts>
 #include <cstring>
@@ -28,6 +33,7 @@
 #include "lockstep/context.hpp"
 #include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/hosted_type.hpp"
+#include "lockstep/detail/result_hash.hpp"
 
 namespace lockstep {
 
@@ -35,10 +41,16 @@ namespace lockstep {
 template <class... Types>
 struct Changes {};
 
+/// A value for `changes_per_save`. The object is then saved when a handler calls Hosted::save(), when an operator's
+/// command needs it, and when its changes take a sixteenth of the actor's arena_bytes.
+inline constexpr int on_request = INT32_MAX;
+
 namespace detail {
 
 LOCKSTEP_DECLARES(checksum);
 LOCKSTEP_DECLARES(changes_per_save);
+LOCKSTEP_DECLARES(save_mode);
+LOCKSTEP_DECLARES(undo);
 
 /// Gives a name to a saved form that has no named fields.
 template <class Saved>
@@ -77,10 +89,41 @@ const C& stored_change(const std::byte* bytes) {
   }
 }
 
+/// Returns the value that a ChangeLog stores for a change that has returned `result`.
+template <class T, class Returned>
+std::uint64_t checksum_of(const T& object, [[maybe_unused]] const Returned& result) {
+  ResultHash hash(checksum_of(object));
+  if constexpr (HashableResult<Returned>) hash.add(result);
+  return hash.value();
+}
+
 template <class T, class C>
-std::uint64_t repeat_change(void* object, const std::byte* change) {
-  static_cast<void>(static_cast<T*>(object)->apply(stored_change<C>(change)));
+using ResultOf = decltype(std::declval<T&>().apply(std::declval<const C&>()));
+
+template <class T, class C>
+std::uint64_t repeat_change(void* erased, const std::byte* change) {
+  T& object = *static_cast<T*>(erased);
+  if constexpr (std::is_void_v<ResultOf<T, C>>) {
+    object.apply(stored_change<C>(change));
+    return checksum_of(object);
+  } else {
+    return checksum_of(object, object.apply(stored_change<C>(change)));
+  }
+}
+
+template <class T>
+std::uint64_t checksum_hosted(const void* object) {
   return checksum_of(*static_cast<const T*>(object));
+}
+
+template <class T>
+void commit_hosted(void* object) {
+  static_cast<T*>(object)->commit();
+}
+
+template <class T>
+void undo_hosted(void* object) {
+  static_cast<T*>(object)->undo();
 }
 
 template <class T>
@@ -114,7 +157,13 @@ consteval ChangeType change_type() {
   constexpr bool has_apply = requires(T& object, const C& change) { object.apply(change); };
   static_assert(has_apply, "lockstep: a type in Changes has no apply(); add a public `void apply(const Change&)`");
   ChangeType type{.printed_type = print_change<C>()};
-  if constexpr (has_apply) type.apply = repeat_change<T, C>;
+  if constexpr (has_apply) {
+    static_assert(HashableResult<ResultOf<T, C>> || HasChecksum<T>,
+                  "lockstep: the result of apply() has a pointer or a class with private fields, so it cannot be "
+                  "hashed; return plain values, or add a public `std::uint64_t checksum() const` that covers it");
+    type.apply = repeat_change<T, C>;
+    type.hashes_result = HashableResult<ResultOf<T, C>> && !std::is_void_v<ResultOf<T, C>>;
+  }
   if constexpr (Message<C>) {
     type.message_type = message_id<C>;
   } else if constexpr (!BytewiseCopyable<C>) {
@@ -143,6 +192,25 @@ struct ChangeTable<T, Changes<Cs...>> {
 };
 
 template <class T>
+consteval SaveMode save_mode_of() {
+  if constexpr (requires { requires std::is_same_v<decltype(T::save_mode), const SaveMode>; }) {
+    static_assert(T::save_mode != SaveMode::exact || HasChecksum<T>,
+                  "lockstep: an exact save is verified with checksum(); add a public `std::uint64_t checksum() const`");
+    return T::save_mode;
+  } else {
+    static_assert(!Declares_save_mode<T>,
+                  "lockstep: save_mode would be ignored; declare it as a public `static constexpr lockstep::SaveMode`");
+    return SaveMode::complete;
+  }
+}
+
+template <class T>
+concept HasUndo = requires(T& object) {
+  object.commit();
+  object.undo();
+};
+
+template <class T>
 consteval HostedType make_hosted_type() {
   using Saved = typename T::Saved;
   constexpr bool has_constructor = std::is_constructible_v<T, const Saved&>;
@@ -153,14 +221,22 @@ consteval HostedType make_hosted_type() {
   static_assert(has_save, "lockstep: a hosted class needs a public `void save(Saved&) const`");
   static_assert(HasChecksum<T> || !Declares_checksum<T>,
                 "lockstep: checksum() would never be called; declare it as public `std::uint64_t checksum() const`");
+  static_assert(HasUndo<T> || !Declares_undo<T>,
+                "lockstep: undo() would never be called; declare both `void undo()` and `void commit()` as public");
   static_assert(has_period || !Declares_changes_per_save<T>,
                 "lockstep: changes_per_save would be ignored; make it public");
   static_assert(
       !requires { single_hook(&T::migrate); },
       "lockstep: the migrate() hook of a hosted class would never run; move it to its Saved struct");
   HostedType type{.log_offset = (sizeof(Saved) + alignof(ChangeLog) - 1) / alignof(ChangeLog) * alignof(ChangeLog),
+                  .save_mode = save_mode_of<T>(),
                   .changes = ChangeTable<T>::value,
-                  .destroy = destroy_hosted<T>};
+                  .destroy = destroy_hosted<T>,
+                  .checksum = checksum_hosted<T>};
+  if constexpr (HasUndo<T>) {
+    type.commit = commit_hosted<T>;
+    type.undo = undo_hosted<T>;
+  }
   if constexpr (has_constructor) type.construct = construct_hosted<T>;
   if constexpr (has_save) type.save = save_hosted<T>;
   if constexpr (has_period) {
@@ -208,8 +284,8 @@ class Hosted {
 
   /// Calls T::apply(change), records the change, and returns the result of that call.
   ///
-  /// The change is undone if T::apply() throws, or if the handler or its transaction then refuses or traps. The next
-  /// use must then rebuild the whole object, so check a request before you apply it. Traps with
+  /// The change is undone if T::apply() throws, or if the handler or its transaction then refuses or traps. Without
+  /// T::undo(), the next use must then rebuild the whole object, so check a request before you apply it. Traps with
   /// TrapKind::arena_exhausted if the last saved form has exceeded an eighth of the actor's arena_bytes.
   template <class C>
   decltype(auto) apply(Context& cx, const C& change) {
@@ -236,6 +312,12 @@ class Hosted {
     return apply_stored<M>(cx, detail::with_arguments<M>(named, encode));
   }
 
+  /// Saves the object once the handler or its transaction has committed. Does nothing if there are then no changes.
+  void save(Context& cx) {
+    detail::LiveObjects::current(detail::hosted_type_of<T>, reinterpret_cast<const std::byte*>(this)).request_save();
+    cx.stage_.note_due_save();
+  }
+
   /// Replaces the object by one that is constructed from `saved`. A migrate() hook may also call this function.
   /// If the constructor throws, the handler traps even if it catches the exception.
   void assign(Saved saved) {
@@ -252,16 +334,16 @@ class Hosted {
     running.note_handler(cx.delivery_->message_type);
     T& object = *static_cast<T*>(running.object());
     const C& change = detail::stored_change<C>(stored.data());
-    const auto finish = [&] {
+    const auto finish = [&](std::uint64_t checksum) {
       constexpr std::uint32_t kind = detail::ChangeTable<T>::template kind_of<C>();
-      if (running.finish(kind, cx.seq(), detail::checksum_of(object))) cx.stage_.note_due_save();
+      if (running.finish(kind, cx.seq(), checksum)) cx.stage_.note_due_save();
     };
     if constexpr (std::is_void_v<decltype(object.apply(change))>) {
       object.apply(change);
-      finish();
+      finish(detail::checksum_of(object));
     } else {
       decltype(auto) result = object.apply(change);
-      finish();
+      finish(detail::checksum_of(object, result));
       return result;
     }
   }

@@ -24,7 +24,7 @@ namespace lockstep {
 struct ActorType;
 
 /// Increases whenever a new version of lockstep computes different state or effects from the same journal.
-inline constexpr std::uint32_t execution_version = 8;
+inline constexpr std::uint32_t execution_version = 9;
 
 /// An encoded manifest is this header, one binary FlatBuffers schema, and sorted lines of the form `KEY<tab>VALUE`.
 struct ManifestHeader {

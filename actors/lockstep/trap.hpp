@@ -24,7 +24,7 @@ enum class TrapKind : std::uint8_t {
   no_handler = 7,         ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,    ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
   no_actor = 9,           ///< The actor does not exist, and the message does not create it.
-  skipped = 10,           ///< The handler did not run, because it has crashed the program.
+  skipped = 10,           ///< The handler did not run, because it has crashed or stalled the program.
   misuse = 11,            ///< The handler violated a precondition of the SDK, as in random_below(0).
   shard_full = 12,        ///< The actors of the shard together reached shard_memory_bytes.
   bad_answer = 13,        ///< The answer to a call was missing, repeated, too large or of the wrong type.
@@ -62,7 +62,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::no_handler, "no_handler", "no handler for this message"},
     {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends or Calls"},
     {TrapKind::no_actor, "no_actor", "no such actor"},
-    {TrapKind::skipped, "skipped", "skipped, because it crashes the program"},
+    {TrapKind::skipped, "skipped", "skipped, because it crashes or stalls the program"},
     {TrapKind::misuse, "misuse", "invalid use of the SDK"},
     {TrapKind::shard_full, "shard_full", "shard memory is full"},
     {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},

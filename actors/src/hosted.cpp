@@ -63,29 +63,99 @@ std::string failure_of(const auto& code) {
                      first_trap.what);
 }
 
-/// Applies the changes of `log` to a newly constructed object. Returns the first difference from their original run.
-std::optional<Rebuild::Difference> repeat_changes(const LiveObject& live, const ChangeLog& log) {
-  constexpr const char* other_checksum = "gave another checksum";
-  std::optional<Rebuild::Difference> first;
-  Rebuild::Difference latest;
-  std::uint64_t checksum = 0;
-  latest.what = failure_of([&] {
-    log.for_each([&](const StoredChange& stored) {
-      require(stored.kind() < live.type.changes.size(), "a stored change has an invalid kind");
-      latest.seq = stored.seq;
-      latest.change = &live.type.changes[stored.kind()];
-      std::fesetenv(FE_DFL_ENV);
-      errno = 0;
-      std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
-      checksum = latest.change->apply(live.object, stored.change().data());
-      if (StoredChange::shorten(checksum) != stored.checksum && !first)
-        first = Rebuild::Difference{latest.seq, latest.change, other_checksum};
-    });
-  });
-  if (latest.what.empty() && checksum != log.checksum) latest.what = other_checksum;
-  if (!first && !latest.what.empty()) return latest;
-  return first;
-}
+/// Lets containers read an image while this object exists.
+class ReadOnlyImage final : ArenaOwner {
+ public:
+  explicit ReadOnlyImage(std::span<const std::byte> image) : pages_(image.size() / page_bytes + 1) {
+    arena_.attach(*this, {{const_cast<std::byte*>(image.data()), image.size()}, &sum_, pages_.data()});
+    current_.emplace(arena_);
+  }
+
+ private:
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override {
+    LOCKSTEP_ASSERT(false, "the constructor of a hosted object must run in a sealed arena");
+    return {};
+  }
+
+  HashSum sum_ = 0;
+  std::vector<PageHash> pages_;
+  Arena arena_{UndoLog::min_budget_bytes, /*is_preallocated=*/false};
+  std::optional<CurrentArena> current_;
+};
+
+/// Constructs an object, repeats its changes, and compares each step with the original run.
+class Rebuilder {
+ public:
+  Rebuilder(LiveObject& live, const std::byte* field) : live_(live), field_(field) {}
+
+  /// Returns the first difference. Leaves no object if the constructor fails.
+  std::optional<Rebuild::Difference> run() {
+    // A change that traps has interrupted the object. The next attempt stops before that change.
+    while (construct() && !repeat_changes()) continue;
+    return first_;
+  }
+
+ private:
+  bool construct() {
+    clear_trap();
+    std::string failure = has_origin_ ? live_.load(live_.origin->image) : failure_of([this] { load_saved_form(); });
+    if (failure.empty()) return true;
+
+    live_.discard();
+    // Only the default saved form may be one that the constructor rejects.
+    if (log_.version != 0) note({.what = std::move(failure)});
+    return false;
+  }
+
+  void load_saved_form() {
+    live_.construct(field_);
+    const bool follows_exact_save = live_.type.save_mode == SaveMode::exact && log_.count == 0 && log_.checksum != 0;
+    if (follows_exact_save && live_.type.exact_checksum(live_.object) != log_.checksum)
+      note({.what = "gave another checksum than the object had at its save, so that save is not exact"});
+  }
+
+  /// Returns false if a change has trapped.
+  bool repeat_changes() {
+    version_ = log_.version - log_.count;
+    if (version_ >= last_version_) return true;
+
+    latest_.what = failure_of([this] { log_.for_each([this](const StoredChange& stored) { repeat(stored); }); });
+    if (latest_.what.empty()) return true;
+    note(latest_);
+    last_version_ = std::max<std::uint64_t>(version_, 1) - 1;
+    return false;
+  }
+
+  void repeat(const StoredChange& stored) {
+    if (version_ == last_version_) return;
+    version_ += 1;
+    if (has_origin_ && version_ <= live_.origin->version) return;
+
+    require(stored.kind() < live_.type.changes.size(), "a stored change has an invalid kind");
+    latest_.seq = stored.seq;
+    latest_.change = &live_.type.changes[stored.kind()];
+    std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
+    if (live_.type.commit != nullptr) live_.type.commit(live_.object);
+    const std::uint64_t checksum = live_.type.repeat(live_.object, stored);
+
+    const bool is_equal =
+        version_ == log_.version ? checksum == log_.checksum : StoredChange::shorten(checksum) == stored.checksum;
+    if (!is_equal) note({latest_.seq, latest_.change, latest_.change->difference_text()});
+  }
+
+  void note(Rebuild::Difference difference) {
+    if (!first_) first_ = std::move(difference);
+  }
+
+  LiveObject& live_;
+  const std::byte* const field_;
+  const ChangeLog& log_ = live_.type.log_in(field_);
+  const bool has_origin_ = live_.origin != nullptr && live_.origin->version >= log_.version - log_.count;
+  std::uint64_t version_ = 0;  // After the running change.
+  std::uint64_t last_version_ = log_.version;
+  Rebuild::Difference latest_;
+  std::optional<Rebuild::Difference> first_;
+};
 
 }  // namespace
 
@@ -104,6 +174,24 @@ std::string_view ChangeType::name() const {
   text.remove_prefix(text.find(prefix) + prefix.size());
   text.remove_suffix(1);
   return text;
+}
+
+const char* ChangeType::difference_text() const {
+  return hashes_result ? "gave another result or checksum" : "gave another checksum";
+}
+
+std::uint64_t HostedField::arena_offset() const {
+  return sizeof(ArenaHeader) + sizeof(ActorHeader) + offset;
+}
+
+std::uint64_t HostedType::exact_checksum(const void* object) const {
+  return save_mode == SaveMode::exact ? xxh3_64_of(checksum(object), 0) | 1U : 0;
+}
+
+std::uint64_t HostedType::repeat(void* object, const StoredChange& stored) const {
+  std::fesetenv(FE_DFL_ENV);
+  errno = 0;
+  return changes[stored.kind()].apply(object, stored.change().data());
 }
 
 /// A save costs about as much as a few changes for each element of the saved form. It therefore waits until the changes
@@ -137,11 +225,40 @@ void LiveObject::construct(const std::byte* field) {
   const SealedArena sealed;
   errno = 0;
   object = type.construct(field);
-  was_constructed = true;
+  cause = Rebuild::Cause::undo;
+}
+
+std::string LiveObject::load(std::span<const std::byte> image) {
+  const ReadOnlyImage readable(image);
+  return run_hidden([&] { construct(&image[offset]); });
+}
+
+void LiveObject::interrupt() {
+  version = no_version;
+  if (object != nullptr) cause = Rebuild::Cause::interruption;
+  any_was_interrupted.store(true, std::memory_order_relaxed);
+}
+
+void LiveObject::restart_from(std::unique_ptr<SideSave> save) {
+  discard();
+  origin = std::move(save);
+  cause = Rebuild::Cause::load;
+}
+
+void LiveObject::undo_to(std::uint64_t wanted) {
+  if (version == wanted || version == no_version || committed_version != wanted) return;
+
+  const SealedArena sealed;
+  const std::string failure = run_hidden([this] {
+    type.undo(object);
+    require(type.checksum(object) == committed_checksum, "undo() must restore the checksum");
+  });
+  version = failure.empty() ? wanted : no_version;
+  if (!failure.empty()) cause = Rebuild::Cause::failed_undo;
 }
 
 void LiveObject::discard() noexcept {
-  version = no_version;
+  version = committed_version = no_version;
   if (object == nullptr) return;
   const HiddenFromHandler hidden;
   static_cast<void>(run_with_landing([this] { type.destroy(std::exchange(object, nullptr)); }));
@@ -174,8 +291,27 @@ void LiveObject::discard() noexcept {
   return *first;
 }
 
-LiveObject& LiveObjects::current(const HostedType& type, const std::byte* field) {
+LiveObject& LiveObjects::entry(const HostedType& type, const std::byte* field) {
+  return find_or_add(type, field);
+}
+
+[[gnu::always_inline]] inline LiveObject& LiveObjects::use(const HostedType& type, const std::byte* field) {
   LiveObject& live = find_or_add(type, field);
+  const Arena& arena = Arena::current_unchecked();
+  const LiveObjects& objects = *arena.owner().objects;
+  const std::uint64_t invocation = objects.invocation();
+  if (!arena.is_in_query()) {
+    if (objects.checks_uses_) [[unlikely]]
+      objects.observer_->before_use();
+    live.handled_in = invocation;
+  }
+  live.used_in = invocation;
+  live.estimated_ns = type.log_in(field).rebuild_ns();
+  return live;
+}
+
+LiveObject& LiveObjects::current(const HostedType& type, const std::byte* field) {
+  LiveObject& live = use(type, field);
   if (live.version != type.log_in(field).version) [[unlikely]]
     Arena::current().owner().objects->rebuild(live, field);
   return live;
@@ -184,7 +320,7 @@ LiveObject& LiveObjects::current(const HostedType& type, const std::byte* field)
 void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   if (Arena::current().owner().objects == nullptr) return;
   Arena::current().clear_noted_padding();  // The constructor must read the same bytes as in a later rebuild.
-  LiveObject& live = find_or_add(type, field);
+  LiveObject& live = use(type, field);
   try {
     live.construct(field);
   } catch (const std::exception& error) {
@@ -202,23 +338,16 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
 [[gnu::noinline]] void LiveObjects::rebuild(LiveObject& live, const std::byte* field) const {
   const ChangeLog& log = live.type.log_in(field);
   // The very first construction is the handler's own code, so that a crash in it can be skipped.
-  if (log.version != 0 || live.was_constructed) {
+  if (log.version != 0 || live.cause != Rebuild::Cause::load) {
     const HiddenFromHandler hidden;
     const SealedArena sealed;
-    const Rebuild::Cause cause = live.was_constructed ? Rebuild::Cause::undo : Rebuild::Cause::load;
-    Rebuild rebuild{address_in(Arena::current().image()), live, cause, log.count};
+    Rebuild rebuild{address_in(Arena::current().image()), live, live.cause, log.count};
     if (observer_ != nullptr) observer_->before_rebuild(rebuild);
-    if (std::string failure = failure_of([&] { live.construct(field); }); failure.empty()) {
-      rebuild.difference = repeat_changes(live, log);
-    } else {
-      live.discard();
-      // A save, assign() or a migration has tried every saved form except the default one.
-      if (log.version != 0) rebuild.difference = Rebuild::Difference{.what = std::move(failure)};
-    }
+    rebuild.difference = Rebuilder(live, field).run();
     if (observer_ != nullptr) observer_->after_rebuild(rebuild);
   }
   if (live.object == nullptr) {
-    require(log.version == 0, "the constructor of a hosted object has failed on a saved form that it accepted before");
+    require(log.version == 0, "the constructor of a hosted object has failed on a stored saved form");
     const TrapKind earlier_trap = pending_trap();
     const int earlier_errno = errno;
     live.construct(field);
@@ -228,16 +357,20 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   live.version = log.version;
 }
 
-const LiveObject* LiveObjects::find(std::uint32_t index, std::uint64_t offset) const {
-  const LiveObject* live = index < by_arena_.size() ? by_arena_[index].get() : nullptr;
+LiveObject* LiveObjects::find(std::uint32_t index, std::uint64_t offset) const {
+  LiveObject* live = index < by_arena_.size() ? by_arena_[index].get() : nullptr;
   while (live != nullptr && live->offset != offset) live = live->next.get();
   return live;
 }
 
-void LiveObjects::discard_interrupted(std::uint32_t index) {
-  if (index >= by_arena_.size()) return;
-  for (LiveObject* live = by_arena_[index].get(); live != nullptr; live = live->next.get())
-    if (live->version == LiveObject::no_version) live->discard();
+bool LiveObjects::is_save_requested(std::uint32_t index, std::uint64_t offset) const {
+  const LiveObject* const live = find(index, offset);
+  return live != nullptr && live->save_requested_in == invocation();
+}
+
+void LiveObjects::interrupt(const Arena& handle) {
+  if (LiveObjects* const objects = handle.live_objects())
+    objects->for_each_used(handle.index(), [](LiveObject& live) { live.interrupt(); });
 }
 
 void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
@@ -254,8 +387,21 @@ void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
     add_chunk();
   live_.version = LiveObject::no_version;
   sealed_.emplace();
-  errno = 0;                                            // As in a rebuild.
   std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
+
+  if (type.commit != nullptr && live_.changed_in != live_.used_in) {
+    type.commit(live_.object);
+    live_.changed_in = live_.used_in;
+    live_.committed_version = log_.version;
+    live_.committed_checksum = type.checksum(live_.object);
+  }
+  errno = 0;  // As in a rebuild.
+}
+
+void RunningChange::abandon() noexcept {
+  const SavedErrno saved;
+  if (RebuildObserver* const observer = Arena::current_unchecked().live_objects()->observer_)
+    observer->after_failed_change(live_);
 }
 
 [[gnu::noinline]] void RunningChange::add_chunk() {

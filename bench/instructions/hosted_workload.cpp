@@ -12,6 +12,37 @@ namespace {
 
 constexpr std::uint64_t book_depth = 10'000;
 
+/// Hosts the engine of examples/venue, and publishes its events. It omits the settlement, which is no cost of hosting.
+struct HostedBook {
+  static constexpr auto name = "venue.Book";
+  using Accepts = lockstep::Accepts<venue::Add, venue::Cancel>;
+  using Schema = venue::AddBinarySchema;
+
+  Hosted<venue::Engine> engine;
+  Stream<1U << 20U, venue::Fill, venue::Cancelled> feed;
+
+  void on(const venue::Add& m, Context& cx) {
+    if (const char* why = engine->book.check(m.id(), m.price(), m.quantity()))
+      return cx.refuse<venue::Rejected>(m.id(), why);
+    publish(engine.apply(cx, m), cx);
+  }
+
+  void on(const venue::Cancel& m, Context& cx) {
+    if (!engine->book.contains(m.id())) return cx.refuse<venue::Rejected>(m.id(), "unknown");
+    publish(engine.apply(cx, m), cx);
+  }
+
+  void publish(const std::vector<venue::Event>& events, Context& cx) {
+    for (const venue::Event& event : events) {
+      if (event.quantity == 0) {
+        cx.publish<venue::Cancelled>(feed, event.id);
+      } else {
+        cx.publish<venue::Fill>(feed, event.id, event.maker, event.price, event.quantity);
+      }
+    }
+  }
+};
+
 /// An order, or a cancellation if `quantity` is 0.
 struct FlowOrder {
   std::uint64_t id = 0;
@@ -69,17 +100,17 @@ class OrderFlow {
 void send_flow_order(std::uint64_t index, LoadCommand& command) {
   static OrderFlow flow;
   const FlowOrder& order = flow.at(index);
-  const auto book = ref<venue::Book>(1);
+  const auto book = ref<HostedBook>(1);
   if (order.quantity == 0) return command.ask<venue::Cancel>(book, order.id);
   command.ask<venue::Add>(book, order.id, fmt::format("a{}", order.account), order.is_sell, order.price, order.quantity,
-                          order.other);
+                          order.other, false);
 }
 
 }  // namespace
 
 /// The counted requests are about two periods between saves, and include two saves.
 CountedWorkload hosted_workload() {
-  return {.application = application<venue::Book>(),
+  return {.application = application<HostedBook>(),
           .request = send_flow_order,
           .fill_requests = 100'000,
           .counted_requests = 80'000};

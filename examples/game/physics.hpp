@@ -27,6 +27,8 @@ struct Step {
 struct Physics {
   using Saved = lockstep::Vector<studio::SavedBody>;
   using Changes = lockstep::Changes<Reset, Step>;
+  /// Box2D cannot save its contacts.
+  static constexpr auto save_mode = lockstep::SaveMode::lossy;
   /// A step is small but slow, so this limits the time of a rebuild.
   static constexpr int changes_per_save = 5 * studio::steps_per_second;
 

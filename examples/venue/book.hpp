@@ -91,6 +91,24 @@ class OrderBook {
     for (const std::uint64_t id : ids) cancel(id);
   }
 
+  /// The next three functions let the firm reverse a trade. They call no listener.
+  void erase(std::uint64_t id) {
+    if (const auto found = orders_.find(id); found != orders_.end()) remove(*found->second);
+  }
+  /// Rests an order directly before the order `next_id`, or last if that is 0.
+  void insert(const Order& order, std::uint64_t other_id, std::uint64_t next_id) {
+    rest(std::make_unique<Order>(order), other_id);
+    if (next_id == 0) return;
+    const Order& next = *orders_.at(next_id);
+    next.level->queue.splice(next.place, next.level->queue, orders_.at(order.id)->place);
+  }
+  void set_turnover(Turnover turnover) { turnover_ = turnover; }
+
+  /// Returns the ID of the order behind a resting one, or 0.
+  [[nodiscard]] static std::uint64_t next_id(const Order& order) {
+    const auto next = std::next(order.place);
+    return next == order.level->queue.end() ? 0 : (*next)->id;
+  }
   [[nodiscard]] bool contains(std::uint64_t id) const { return orders_.contains(id); }
   [[nodiscard]] std::size_t size() const { return orders_.size(); }
   [[nodiscard]] Turnover turnover() const { return turnover_; }

@@ -4,5 +4,5 @@
 #include <lockstep/run.hpp>
 
 int main(int argc, char** argv) {
-  return lockstep::run<venue::Book>(argc, argv);
+  return lockstep::run<venue::Book, venue::Account>(argc, argv);
 }

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An actor that hosts an existing order book (docs/guides/existing-code.md). Each handler checks its request before it
-/// applies it, because a later refusal would make the node rebuild the book.
+/// An actor that hosts an existing order book (docs/guides/existing-code.md), and the accounts that settle its fills.
 
 #include <lockstep/actor.hpp>
 
+#include <algorithm>
+#include <chrono>
 #include <cstdint>
+#include <span>
 #include <string_view>
+#include <vector>
 
 #include "engine.hpp"
 #include "venue_bfbs_generated.h"
@@ -15,31 +18,80 @@
 
 namespace venue {
 
+struct Account {
+  static constexpr auto name = "venue.Account";
+  using Keys = lockstep::StringKeys<18>;
+  using Accepts = lockstep::Accepts<Look>;
+  using Receives = lockstep::Receives<Settle>;
+  using Schema = AddBinarySchema;
+
+  std::int64_t shares = 0;
+  std::int64_t cash = 0;
+
+  /// A fill is final, so this handler never refuses.
+  void on(const Settle& m, lockstep::Context&) {
+    shares += m.shares();
+    cash += m.cash();
+  }
+
+  void on(const Look&, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(0U, "not allowed");
+    q.reply<Position>(shares, cash);
+  }
+};
+
 struct Book {
   static constexpr auto name = "venue.Book";
-  using Accepts = lockstep::Accepts<Add, Cancel, CancelAll, Top>;
+  using Accepts = lockstep::Accepts<Add, Cancel, CancelAll, Close, Top>;
+  using Receives = lockstep::Receives<Continue>;
+  using Sends = lockstep::Sends<Settle>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
   using Schema = AddBinarySchema;
 
+  static constexpr std::int64_t max_order_value = 1'000'000'000;
+  static constexpr std::size_t events_per_handler = 256;
+
   lockstep::Hosted<Engine> engine;
+  lockstep::Ring<Event> unreported;
+  lockstep::TimerId timer{};  ///< Fires while there are any.
   lockstep::Stream<1U << 20U, Fill, Cancelled> feed;
 
   void on(const Add& m, lockstep::Context& cx) {
     if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(m.id(), "not allowed");
-    if (!Account::fits(m.account()->string_view())) return cx.refuse<Rejected>(m.id(), "account name too long");
+    if (!AccountName::fits(m.account()->string_view())) return cx.refuse<Rejected>(m.id(), "account name too long");
+    if (!lockstep::ref<Account>(m.account()).is_valid()) return cx.refuse<Rejected>(m.id(), "invalid account name");
     if (const char* why = engine->book.check(m.id(), m.price(), m.quantity())) return cx.refuse<Rejected>(m.id(), why);
-    apply_and_publish(m, cx);
+    if (m.price() > max_order_value / m.quantity()) return cx.refuse<Rejected>(m.id(), "too large");
+
+    // Only the match shows whether the order fills. The refusal then calls Engine::undo().
+    const std::vector<Event>& events = engine.apply(cx, m);
+    if (m.fill_or_kill() && engine->book.contains(m.id())) return cx.refuse<Rejected>(m.id(), "not filled");
+    report(events, cx);
   }
 
   void on(const Cancel& m, lockstep::Context& cx) {
     if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(m.id(), "not allowed");
     if (!engine->book.contains(m.id())) return cx.refuse<Rejected>(m.id(), "unknown");
-    apply_and_publish(m, cx);
+    report(engine.apply(cx, m), cx);
   }
 
   void on(const CancelAll& m, lockstep::Context& cx) {
     if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(0U, "not allowed");
-    apply_and_publish(m, cx);
+    report(engine.apply(cx, m), cx);
+  }
+
+  /// No trader waits for a save now. A large book then needs no other one for millions of orders.
+  void on(const Close&, lockstep::Context& cx) {
+    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(0U, "not allowed");
+    engine.save(cx);
+  }
+
+  void on(const Continue&, lockstep::Context& cx) {
+    for (std::size_t count = std::min(unreported.size(), events_per_handler); count != 0; --count) {
+      report(unreported.peek(0), cx);
+      unreported.pop_front();
+    }
+    if (unreported.empty()) cx.cancel(timer);
   }
 
   void on(const Top&, lockstep::Query& q) const {
@@ -59,14 +111,25 @@ struct Book {
   }
 
  private:
-  void apply_and_publish(const auto& change, lockstep::Context& cx) {
-    for (const Event& event : engine.apply(cx, change)) {
-      if (event.quantity == 0) {
-        cx.publish<Cancelled>(feed, event.id);
-      } else {
-        cx.publish<Fill>(feed, event.id, event.maker, event.price, event.quantity);
-      }
+  /// One order can have more fills than a handler may send messages. The others wait, in order, for a timer.
+  void report(const std::vector<Event>& events, lockstep::Context& cx) {
+    const bool has_timer = !unreported.empty();
+    const std::size_t at_once = has_timer ? 0 : std::min(events.size(), events_per_handler);
+    for (const Event& event : std::span(events).first(at_once)) report(event, cx);
+    for (const Event& event : std::span(events).subspan(at_once)) unreported.push_back(event);
+    if (!has_timer && !unreported.empty()) timer = cx.every<Continue>(std::chrono::milliseconds(1));
+  }
+
+  void report(const Event& event, lockstep::Context& cx) {
+    if (event.quantity == 0) {
+      cx.publish<Cancelled>(feed, event.id);
+      return;
     }
+
+    const std::int64_t shares = event.quantity;
+    cx.publish<Fill>(feed, event.id, event.maker, event.price, event.quantity);
+    cx.send<Settle>(lockstep::ref<Account>(event.buyer.view()), shares, -shares * event.price);
+    cx.send<Settle>(lockstep::ref<Account>(event.seller.view()), -shares, shares * event.price);
   }
 };
 

@@ -4,11 +4,10 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <cstring>
 
-#include "base/text.hpp"
 #include "journal/format/format.hpp"
-#include "lockstep/state_view.hpp"
 #include "runtime/executor/handler_environment.hpp"
 
 namespace lockstep {
@@ -21,7 +20,11 @@ constexpr std::uint64_t rebuild_cost_per_handler = 8;
 
 constexpr const char* rebuild_advice =
     "look for a change outside apply(), through a mutable member or a pointer, for a reference to a change or to the "
-    "saved form, and for code that depends on addresses or global variables";
+    "saved form, for an incomplete undo() or a save that is not exact, and for code that depends on addresses or "
+    "global variables";
+constexpr const char* save_advice =
+    "save and load each value that affects a result, in a fixed order; if the class forgets on purpose, declare "
+    "`static constexpr auto save_mode = lockstep::SaveMode::lossy`";
 
 /// Estimates the work of a check, in changes or elements of a saved form.
 std::uint64_t hosted_check_cost(const Actor& actor) {
@@ -44,19 +47,9 @@ std::string rebuild_difference_text(const detail::Rebuild::Difference& differenc
   return fmt::format("in a rebuild, {}; {}", difference.text(), rebuild_advice);
 }
 
-std::string first_saved_difference(const ActorType& type, AsideSaver::Image live, AsideSaver::Image rebuilt) {
-  const auto text = [](const std::optional<StateView>& side) { return side ? side->text(8) : "absent"; };
-  const StateDescriptor descriptor = type.describe();
-  try {
-    const auto fields = diff({descriptor, live}, {descriptor, rebuilt}, 1);
-    if (fields.empty()) return "save() writes the same values in another order after a rebuild";
-    const std::string left = text(fields[0].left);
-    const std::string right = text(fields[0].right);
-    return fmt::format("{} is {}, but {} after a rebuild", fields[0].path, excerpt_strings(left, right),
-                       excerpt_strings(right, left));
-  } catch (const StateError& error) {
-    return fmt::format("the saved form is corrupt ({})", error.what());
-  }
+std::string difference_after_rebuild(const ActorType& type, AsideSaver::Image live, AsideSaver::Image rebuilt) {
+  const std::string difference = first_saved_difference(type, live, rebuilt, "a rebuild");
+  return difference.empty() ? "save() writes the same values in another order after a rebuild" : difference;
 }
 
 /// A copy of an actor with objects of its own, as on a node that has restarted.
@@ -113,8 +106,10 @@ std::uint64_t hash_of_aside(const Result<AsideSaver::Image>& image) {
 }  // namespace
 
 std::string HostedFinding::text() const {
-  return fmt::format("a hosted object of {} {} after seq {}: {}", actor,
-                     kind == Kind::other_rebuild ? "cannot be rebuilt" : "cannot be saved", seq, what);
+  constexpr std::array faults{"cannot be saved", "cannot be saved", "cannot be rebuilt", "loses data in a save",
+                              "has a wrong undo()"};
+  return fmt::format("a hosted object of {} {} after seq {}: {}", actor, faults.at(std::to_underlying(kind)), seq,
+                     what);
 }
 
 void HostedChecker::before(const Invocation& invocation) {
@@ -129,19 +124,36 @@ void HostedChecker::settled(const Actor& actor, TrapKind trap, std::span<const S
   if (actor.type->hosted.empty() || actor.is_new()) return;
   if (actor.header().stopped != 0) {
     unchecked_.erase(actor.address());
+    twins_.forget(actor);
     return;
   }
   if (options_.checks_saves || options_.checks_rebuilds) unchecked_.insert(actor.address());
   if (is_query_ || trap != TrapKind::none || !is_hosted_check_due(actor, save_cost_per_handler)) return;
   const bool may_rebuild = is_hosted_check_due(actor, rebuild_cost_per_handler);
   check(actor, may_rebuild);
-  if (may_rebuild && options_.evicts) actor.arena->owner().objects->evict(actor.arena->index());
+  if (may_rebuild && options_.evicts) watch(actor, [&] { evict(actor); });
+}
+
+/// Only a handler can show the loss of a value that neither a result of apply() nor the checksum depends on.
+void HostedChecker::evict(const Actor& actor) {
+  const Result<AsideSaver::Image> saved = other_saver_.save(*actor.type, actor.arena->image());
+  for (const detail::HostedField& field : actor.type->hosted) {
+    detail::LiveObject* const live = live_object_of(actor, field);
+    if (live == nullptr) continue;
+
+    const detail::ChangeLog& changes = field.log_in(actor.root());
+    const bool reloads = saved && changes.count != 0 && field.type->save_mode != SaveMode::lossy;
+    live->restart_from(
+        reloads ? std::make_unique<detail::SideSave>(std::vector(saved->begin(), saved->end()), changes.version)
+                : nullptr);
+  }
 }
 
 /// A save would hide an earlier fault. The check copies the actor, so it is omitted if the object is only a small part.
 void HostedChecker::before_save(const Actor& actor, const detail::HostedField& field) {
   const detail::ChangeLog& changes = field.log_in(actor.root());
   if (actor.arena->image().size() <= 64 * (changes.bytes + changes.saved_bytes + 4096)) check(actor, true);
+  if (options_.checks_saves && !has_reported_) watch(actor, [&] { twins_.before_save(actor, field); });
   ChainedObserver::before_save(actor, field);
 }
 
@@ -155,6 +167,8 @@ void HostedChecker::after_save(const Actor& actor, const detail::HostedField& fi
 
 void HostedChecker::after_rebuild(const detail::Rebuild& rebuild) {
   ChainedObserver::after_rebuild(rebuild);
+  if (rebuild.cause == detail::Rebuild::Cause::failed_undo)
+    report(HostedFinding::Kind::wrong_undo, rebuild.actor, "undo() trapped, or did not restore the checksum");
   if (rebuild.difference)
     report(HostedFinding::Kind::other_rebuild, rebuild.actor, rebuild_difference_text(*rebuild.difference));
 }
@@ -190,8 +204,12 @@ void HostedChecker::check(const Actor& actor, bool may_rebuild) {
   if (may_rebuild) unchecked_.erase(actor.address());
   // A digest must not depend on which objects are live.
   if (!options_.hashes && (has_reported_ || std::ranges::all_of(actor.type->hosted, is_unused))) return;
-  if (options_.watcher == nullptr) return run_checks(actor, may_rebuild);
-  options_.watcher->watch_hosted(actor.address(), [&] { run_checks(actor, may_rebuild); });
+  watch(actor, [&] { run_checks(actor, may_rebuild); });
+}
+
+void HostedChecker::watch(const Actor& actor, const std::function<void()>& code) const {
+  if (options_.watcher == nullptr) return code();
+  options_.watcher->watch_hosted(actor.address(), code);
 }
 
 void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
@@ -203,15 +221,32 @@ void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
   if (!live && digest_failure_.empty()) digest_failure_ = live.error().message;
   if (live && rebuilt_image && hash_of_aside(*rebuilt_image) != hash_of_aside(live)) {
     const std::string difference =
-        *rebuilt_image ? first_saved_difference(*actor.type, *live, **rebuilt_image) : other_saver_.failure_reason();
+        *rebuilt_image ? difference_after_rebuild(*actor.type, *live, **rebuilt_image) : other_saver_.failure_reason();
     report(HostedFinding::Kind::other_rebuild, actor.address(), fmt::format("{}; {}", difference, rebuild_advice));
   }
   if (!options_.checks_saves) return;
   const Result<AsideSaver::Image> reloaded = live ? other_saver_.save(*actor.type, *live) : live;
-  if (reloaded) return;
+  if (!reloaded)
+    return report_unless_rebuild_differs(HostedFinding::Kind::failed_save, actor,
+                                         (live ? other_saver_ : live_saver_).failure_reason());
+  if (may_rebuild && !has_reported_) check_twins(actor);
+}
+
+void HostedChecker::check_twins(const Actor& actor) {
+  for (const detail::HostedField& field : actor.type->hosted) {
+    if (std::string fault = twins_.check_undo(actor, field); !fault.empty())
+      return report_unless_rebuild_differs(HostedFinding::Kind::wrong_undo, actor, std::move(fault));
+    if (const std::string loss = twins_.check_save(actor, field); !loss.empty())
+      return report_unless_rebuild_differs(HostedFinding::Kind::lossy_save, actor,
+                                           fmt::format("{}; {}", loss, save_advice));
+  }
+}
+
+/// A nondeterministic class fails the other checks too, so that is the better explanation.
+void HostedChecker::report_unless_rebuild_differs(HostedFinding::Kind kind, const Actor& actor, std::string what) {
   if (const RebuiltActor rebuilt(actor); !rebuilt.difference().empty())
     return report(HostedFinding::Kind::other_rebuild, actor.address(), rebuilt.difference());
-  report(HostedFinding::Kind::failed_save, actor.address(), (live ? other_saver_ : live_saver_).failure_reason());
+  report(kind, actor.address(), std::move(what));
 }
 
 /// Rebuilds a copy of an actor, and saves it with `other_saver_`. Returns nullopt after it has reported a finding.
@@ -233,7 +268,7 @@ std::optional<Result<AsideSaver::Image>> HostedChecker::save_rebuilt(const Actor
   if (hash_of_aside(wiped) == hash_of_aside(intact)) return intact;
   return differs(
       fmt::format("it keeps a pointer or a string_view into a change or its saved form, so {}; copy the value",
-                  wiped ? first_saved_difference(*actor.type, *intact, *wiped) : live_saver_.failure_reason()));
+                  wiped ? difference_after_rebuild(*actor.type, *intact, *wiped) : live_saver_.failure_reason()));
 }
 
 void HostedChecker::report(HostedFinding::Kind kind, const Address& actor, std::string what) {

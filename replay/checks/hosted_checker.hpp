@@ -16,6 +16,7 @@
 #include <utility>
 
 #include "replay/checks/chained_observer.hpp"
+#include "replay/checks/twin_objects.hpp"
 #include "runtime/executor/aside_saver.hpp"
 
 namespace lockstep {
@@ -25,6 +26,8 @@ struct HostedFinding {
     failed_save,    ///< save() or the constructor has trapped.
     no_room,        ///< A real save has failed, although it succeeded on a copy.
     other_rebuild,  ///< A node that rebuilds the object would diverge.
+    lossy_save,     ///< A save and a load change the object, and its class does not declare that.
+    wrong_undo,
   };
   Kind kind;
   std::string actor;  ///< Such as `venue.Book/3`.
@@ -38,9 +41,9 @@ class HostedChecker final : ChainedObserver {
  public:
   struct Options {
     bool hashes = false;                 ///< Computes the results of take_digest().
-    bool checks_saves = false;           ///< Saves each object, and constructs another from the result.
+    bool checks_saves = false;           ///< Saves and loads each object, and runs the checks of TwinObjects.
     bool checks_rebuilds = false;        ///< Compares the saved form of each object with that of a rebuilt one.
-    bool evicts = false;                 ///< Frees the objects, so that the next handler uses rebuilt ones.
+    bool evicts = false;                 ///< Makes the next handler use rebuilt and reloaded objects.
     ChainedObserver* watcher = nullptr;  ///< Watches the code that the checks run. Must outlive the checker.
   };
 
@@ -69,11 +72,16 @@ class HostedChecker final : ChainedObserver {
   void check(const Actor& actor, bool may_rebuild);
   void run_checks(const Actor& actor, bool may_rebuild);
   [[nodiscard]] std::optional<Result<AsideSaver::Image>> save_rebuilt(const Actor& actor);
+  void check_twins(const Actor& actor);
+  void evict(const Actor& actor);
+  void watch(const Actor& actor, const std::function<void()>& code) const;
+  void report_unless_rebuild_differs(HostedFinding::Kind kind, const Actor& actor, std::string what);
   void report(HostedFinding::Kind kind, const Address& actor, std::string what);
 
   Options options_;
   AsideSaver live_saver_;
   AsideSaver other_saver_;
+  TwinObjects twins_;
   std::map<Address, std::uint64_t> digests_;
   std::string digest_failure_;
   std::set<Address> unchecked_;

@@ -183,4 +183,90 @@ TEST_CASE("the checks of a hosted object repeat a bounded number of changes, and
   CHECK(applied_changes < 30 * requests);
 }
 
+enum class Flaw : std::uint8_t { none, not_loaded, not_saved, only_read, undo_forgets, undo_leaves_hidden_value };
+Flaw flaw = Flaw::none;
+
+template <SaveMode Mode, int ChangesPerSave>
+struct Counters {
+  struct Saved {
+    std::int64_t total = 0;
+    std::int64_t next_id = 0;
+    std::int64_t visits = 0;
+  };
+  using Changes = lockstep::Changes<Bump>;
+  static constexpr auto save_mode = Mode;
+  static constexpr int changes_per_save = ChangesPerSave;
+
+  explicit Counters(const Saved& saved) : now(saved) {
+    if (flaw == Flaw::not_loaded) now.total = 0;
+  }
+  void save(Saved& saved) const {
+    saved = {now.total, flaw == Flaw::not_saved ? 0 : now.next_id, flaw == Flaw::only_read ? 0 : now.visits};
+  }
+  std::int64_t apply(const Bump& bump) {
+    now.total += bump.amount();
+    now.visits += 1;
+    return now.next_id++ + hidden;
+  }
+  [[nodiscard]] std::uint64_t checksum() const { return 0; }
+  void commit() { committed = now; }
+  void undo() {
+    if (flaw == Flaw::undo_forgets) committed.total = now.total;
+    if (flaw == Flaw::undo_leaves_hidden_value) hidden = 1;
+    now = committed;
+  }
+
+  Saved now;
+  Saved committed = {};
+  std::int64_t hidden = 0;
+};
+
+template <SaveMode Mode, int ChangesPerSave>
+struct Shop {
+  static constexpr auto name = "shop";
+  using Accepts = lockstep::Accepts<Bump>;
+
+  Hosted<Counters<Mode, ChangesPerSave>> counters;
+
+  void on(const Bump& bump, Context& cx) {
+    counters.apply(cx, bump);
+    cx.reply<Count>(counters->now.visits);
+  }
+};
+
+/// Returns the failures of a test that makes two changes, and neither saves nor refuses.
+template <SaveMode Mode = SaveMode::complete, int ChangesPerSave = on_request>
+std::string failures_with(Flaw chosen) {
+  using Actor = Shop<Mode, ChangesPerSave>;
+  flaw = chosen;
+  std::string failures;
+  {
+    TestKit<Actor> kit;
+    kit.on_failure([&](const std::string& text) { failures += text; });
+    for (int i = 0; i != 2; ++i) kit.template send<Bump>(ref<Actor>(1), 5);
+  }
+  return failures;
+}
+
+TEST_CASE("a save that loses data is found, unless the class declares that") {
+  CHECK(failures_with(Flaw::none) == "");
+  CHECK(failures_with(Flaw::not_loaded).contains("counters.total is 5, but 0 after a save and a load"));
+  CHECK(failures_with(Flaw::not_saved).contains("Bump of seq 3 gave another result"));
+  CHECK(failures_with(Flaw::only_read).contains("whose save loses data"));
+  for (const Flaw each : {Flaw::not_loaded, Flaw::not_saved, Flaw::only_read})
+    CHECK(failures_with<SaveMode::lossy>(each) == "");
+}
+
+TEST_CASE("the changes after a real save run on the old object and on the new one") {
+  CHECK(failures_with<SaveMode::complete, 1>(Flaw::none) == "");
+  CHECK(failures_with<SaveMode::complete, 1>(Flaw::not_saved).contains("loses data in a save"));
+  CHECK(failures_with<SaveMode::exact, 1>(Flaw::none) == "");
+  CHECK(failures_with<SaveMode::exact, 1>(Flaw::not_saved).contains("not exact"));
+}
+
+TEST_CASE("undo() is verified without a refusal") {
+  CHECK(failures_with(Flaw::undo_forgets).contains("counters.total is 0, but 5 after a change and its undo()"));
+  CHECK(failures_with(Flaw::undo_leaves_hidden_value).contains("after an undo(), the change"));
+}
+
 }  // namespace lockstep::hosted_checker_test

@@ -138,7 +138,10 @@ void InvariantChecker::run(const ActorType& type, const std::function<void()>& f
     failure = fmt::format("{}{}{}", trap_text(trap.kind), *trap.what != '\0' ? ": " : "", trap.what);
   detail::clear_trap();
   while (open_views_ != 0) close();
-  if (!failure.empty()) failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
+  if (failure.empty()) return;
+
+  for (const View& view : views_) detail::LiveObjects::interrupt(view.arena);
+  failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
 }
 
 /// Returns the number of an actor's arena in its shard, or `none` if the actor is missing or has stopped.

@@ -39,22 +39,24 @@ Result<std::vector<DifferingActor>> compare_snapshot_digests(const DataDirectory
 
 ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range) {
   std::map<ShortAddress, ActorHash> by_address;
-  std::set<ShortAddress> corrupt;
+  std::set<ShortAddress> changed_without_handler;
   for (const EvidenceRecord& record : evidence.records()) {
-    if (!range.contains(record.batch()) || record.kind != EvidenceRecord::Kind::result) continue;
+    if (!range.contains(record.batch())) continue;
+    if (record.kind == EvidenceRecord::Kind::save) changed_without_handler.insert(record.actor());
+    if (record.kind != EvidenceRecord::Kind::result) continue;
     ActorHash& hash = by_address[record.actor()];
     if (record.is_invocation()) hash.effects = xxh3_64(object_bytes(record.trap), hash.effects);
     if ((record.flags & EvidenceRecord::stopped_actor) != 0) hash.state = 0;
     for (const EvidencePart& part : record.parts()) {
       if (part.kind() == EvidencePart::Kind::actor_hash) hash.state = part.hash();
-      if (part.kind() == EvidencePart::Kind::corrupt_page) corrupt.insert(record.actor());
+      if (part.kind() == EvidencePart::Kind::corrupt_page) changed_without_handler.insert(record.actor());
       if (part.kind() == EvidencePart::Kind::omitted_effects) hash.effects = xxh3_64(part.data(), hash.effects);
     }
     for (const auto effect : recorded_effects(record)) hash.effects = xxh3_64(effect, hash.effects);
   }
   ActorHashes hashes;
   for (const auto& [address, hash] : by_address)
-    if (hash.effects != 0 || corrupt.contains(address))
+    if (hash.effects != 0 || changed_without_handler.contains(address))
       hashes[actor_name(manifest, evidence.address_of(address))] = {evidence.address_of(address), hash.state,
                                                                     hash.effects};
   return hashes;

@@ -16,6 +16,7 @@
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
+#include "runtime/storage/kept_objects.hpp"
 
 namespace lockstep {
 namespace {
@@ -71,20 +72,17 @@ Result<std::uint64_t> journal_bytes_after(Disk& disk, const std::string& data, s
   return total;
 }
 
-/// Hard-links a snapshot into the directory `request.to`, or copies it if linking fails. `other_bytes` is the size of
+/// Hard-links a file into the directory `request.to`, or copies it if linking fails. `other_bytes` is the size of
 /// the other files that will be saved there, for the free-space check.
-Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std::uint64_t index,
-                                    std::uint64_t other_bytes) {
-  const std::string name = snapshot_name(index);
+Result<void> link_file(Disk& disk, const SliceRequest& request, const std::string& name, std::uint64_t other_bytes) {
   const std::string source = request.from + "/" + name;
   std::error_code error;
   std::filesystem::create_hard_link(source, request.to + "/" + name, error);
-  if (!error) return index;
+  if (!error) return {};
   const std::uint64_t bytes = std::filesystem::file_size(source, error);
   if (error) return system_failure("read the size of", source, error.value());
   LOCKSTEP_TRY(require_free_space(request.from, bytes + other_bytes));
-  LOCKSTEP_TRY(copy_file(disk, source, request.to, name));
-  return index;
+  return copy_file(disk, source, request.to, name);
 }
 
 Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, std::uint64_t last_batch,
@@ -99,7 +97,11 @@ Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, 
   const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start)) + evidence_bytes;
   LOCKSTEP_TRY(require_free_space(request.from, bytes));
   request.last_seq = LOCKSTEP_TRY(source.after_batch(std::min(last_batch, source.last().batch))).seq;
-  if (start != 0) request.write_snapshot = [&] { return link_snapshot(disk, request, start, bytes); };
+  const auto link_snapshot = [&]() -> Result<std::uint64_t> {
+    LOCKSTEP_TRY(link_file(disk, request, snapshot_name(start), bytes));
+    return start;
+  };
+  if (start != 0) request.write_snapshot = link_snapshot;
   return cut_slice(disk, request);
 }
 
@@ -151,9 +153,14 @@ Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, co
   for (auto older = LOCKSTEP_TRY(list_bundles(disk, data)); older.size() > 1; older.erase(older.begin()))
     std::filesystem::remove_all(older.begin()->second, ignored);
   LOCKSTEP_TRY(require_free_space(data, evidence.bytes().size()));
-  const auto slice =
-      cut_bundle(disk, {.from = data, .to = unfinished}, batch, evidence.header().last_batch, evidence.bytes().size());
+  const auto kept = LOCKSTEP_TRY(list_kept_objects(disk, data));
+  const std::uint64_t last_batch = std::max(evidence.header().last_batch, kept.empty() ? 0 : kept.back());
+  auto slice = cut_bundle(disk, {.from = data, .to = unfinished}, batch, last_batch, evidence.bytes().size());
   LOCKSTEP_TRY(write_evidence_file(disk, unfinished, evidence));
+  if (slice && std::ranges::binary_search(kept, last_batch)) {
+    const auto linked = link_file(disk, {.from = data, .to = unfinished}, kept_objects_name(last_batch), 0);
+    if (!linked) slice = std::unexpected(linked.error());
+  }
   std::filesystem::remove_all(path, ignored);
   LOCKSTEP_TRY(disk.rename(unfinished, path));
   LOCKSTEP_TRY(disk.sync_directory(data));

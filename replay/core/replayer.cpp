@@ -22,6 +22,7 @@
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/kept_objects.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 
@@ -259,6 +260,20 @@ Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool
     if (recorded_.last_equal_batch() < position_.batch) LOCKSTEP_TRY(verify_here());
   }
   return run_batches(batch, is_done);
+}
+
+Result<bool> Replayer::recover_through(std::uint64_t batch) {
+  bool has_replaced = false;
+  const auto kept = LOCKSTEP_TRY(list_kept_objects(directory_.disk(), directory_.path()));
+  for (const std::uint64_t stop : kept) {
+    if (stop < position_.batch || stop > batch) continue;
+    LOCKSTEP_TRY(run_through(stop));
+    has_replaced |= !restore_objects(directory_.disk(), directory_.path(), *execution_, hashes_).empty();
+  }
+
+  LOCKSTEP_TRY(run_through(batch));
+  execution_->rebuild_hosted_objects();
+  return has_replaced;
 }
 
 Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool()>& is_done) {

@@ -75,6 +75,10 @@ class Replayer {
   /// Runs to the end of `batch`, or to directory().last() if that comes first. Stops early, at the end of a batch, once
   /// `is_done` returns true.
   [[nodiscard]] Result<void> run_through(std::uint64_t batch, const std::function<bool()>& is_done = {});
+  /// Runs to the end of `batch` as the start of a node does: continues from the hosted objects that the node has kept
+  /// (runtime/storage/kept_objects.hpp), and rebuilds the others. Returns true if a kept one has replaced a rebuilt
+  /// one.
+  [[nodiscard]] Result<bool> recover_through(std::uint64_t batch);
   /// Checks whether the node computed the same results up to position(). This advances the replay to the next recorded
   /// hash, so read any state that you need before the call.
   [[nodiscard]] Result<Verification> verify();

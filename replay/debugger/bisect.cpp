@@ -13,6 +13,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/evidence.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/debugger/hosted_difference.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
@@ -670,11 +671,14 @@ nlohmann::json value_difference_json(const ValueDifference& value) {
   nlohmann::json stores = nlohmann::json::array();
   for (const SourceFrame& frame : value.stores)
     stores.push_back({{"function", frame.function}, {"file", frame.file}, {"line", frame.line}});
-  return {{"kind", kinds.at(static_cast<std::size_t>(value.kind))},
-          {"name", value.name},
-          {"a", value.values[0]},
-          {"b", value.values[1]},
-          {"stores", std::move(stores)}};
+  nlohmann::json out{{"kind", kinds.at(static_cast<std::size_t>(value.kind))},
+                     {"name", value.name},
+                     {"a", value.values[0]},
+                     {"b", value.values[1]},
+                     {"stores", std::move(stores)}};
+  if (value.at_batch != 0) out["at_batch"] = value.at_batch;
+  if (value.writer.is_valid()) out["writer"] = value.writer.text();
+  return out;
 }
 
 nlohmann::json bisection_side_json(const Bisection::Side& side) {
@@ -708,6 +712,7 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
   if (pair.evidence[0] && pair.evidence[1])
     found.hosts_differ_in = host_differences(pair.evidence[0]->host(), pair.evidence[1]->host());
   LOCKSTEP_TRY(Bisector(application, pair, found, on_progress).run());
+  explain_hosted_objects(application, directory_to_replay(pair), found);
   return found;
 }
 

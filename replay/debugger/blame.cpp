@@ -237,8 +237,8 @@ bool is_same_change(const FieldChange& one, const FieldChange& other) {
 /// Adds the lines of hosted code to the `stores` of entries.
 class HostedLineFinder final : InvocationObserver {
  public:
-  HostedLineFinder(Replayer& replayer, const ActorPath& path, std::deque<BlameEntry>& entries)
-      : replayer_(replayer), path_(path), entries_(entries) {
+  HostedLineFinder(Replayer& replayer, const BlameOptions& options, std::deque<BlameEntry>& entries)
+      : replayer_(replayer), path_(options.path), may_differ_(options.ignore_mismatch), entries_(entries) {
     replayer_.execution().host(0).observe_invocations(this);
   }
   ~HostedLineFinder() { replayer_.execution().host(0).observe_invocations(nullptr); }
@@ -284,12 +284,14 @@ class HostedLineFinder final : InvocationObserver {
     if (!changes) return std::nullopt;
     std::uint32_t bits = 0;
     for (std::size_t i = 0; i < wanted_.size(); ++i)
-      for (const FieldChange& change : *changes) bits |= is_same_change(change, wanted_[i]) ? 1U << i : 0U;
+      for (const FieldChange& change : *changes)
+        if (is_same_change(change, wanted_[i]) || (may_differ_ && change.path == wanted_[i].path)) bits |= 1U << i;
     return bits;
   }
 
   Replayer& replayer_;
   const ActorPath& path_;
+  const bool may_differ_;  // Each replay may compute other values.
   std::deque<BlameEntry>& entries_;
   std::size_t next_ = 0;
   std::size_t depth_ = 0;
@@ -415,7 +417,7 @@ Result<void> find_source_lines(const DataDirectory& directory, const Application
   if (hosted_paths(actor, options.path.field).empty()) return {};
   const Position last = LOCKSTEP_TRY(directory.resolve(entries.back().invocation.id.text()));
   return replay([&](Replayer& each) {
-    HostedLineFinder finder(each, options.path, entries);
+    HostedLineFinder finder(each, options, entries);
     return each.run_to(last);
   });
 }

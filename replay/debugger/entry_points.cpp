@@ -21,6 +21,8 @@ std::vector<EntryPoint> entry_points(const Application& application) {
       add(field.type->construct, "constructor of ", field.name);
       add(field.type->save, "save() of ", field.name);
       add(field.type->destroy, "destructor of ", field.name);
+      add(field.type->commit, "commit() of ", field.name);
+      add(field.type->undo, "undo() of ", field.name);
       for (const detail::ChangeType& change : field.type->changes)
         add(change.apply, fmt::format("apply({}) of ", change.name()), field.name);
     }

@@ -36,6 +36,10 @@ struct ValueDifference {
   std::uint64_t offset = 0;              ///< As in StoreFinder::Range.
   std::uint64_t size = 0;                ///< 0 if no source line is expected.
   std::vector<SourceFrame> stores = {};  ///< The source lines that last wrote the value in a replay, earliest first.
+
+  // For a value inside a hosted object.
+  std::uint64_t at_batch = 0;  ///< If not 0, `values` are from the end of this batch, at which a member stopped.
+  InvocationId writer = {};    ///< The invocation of `stores`, which can precede the first differing one.
 };
 using ValueDifferences = std::vector<ValueDifference>;
 

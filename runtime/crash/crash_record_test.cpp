@@ -173,16 +173,17 @@ TEST_CASE("the decision skips each proposed handler once, up to the end of the l
 TEST_CASE("a ban covers one type of request from one principal, for a period that doubles") {
   constexpr std::int64_t period_ns = RequestBans::first_period_ns;
   RequestBans bans;
-  CHECK(bans.ban({1, 2, 7}, {}, 0));
-  CHECK_FALSE(bans.ban({1, 2, 7}, {}, 1));
+  CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, 0));
+  CHECK_FALSE(bans.ban(Skip::Request{1, 2, 7}, {}, 1));
   CHECK(bans.rejects({1, 2, 7}, period_ns - 1));
   CHECK_FALSE(bans.rejects({1, 2, 8}, 0));
   CHECK_FALSE(bans.rejects({1, 9, 7}, 0));
   CHECK_FALSE(bans.rejects({1, 2, 7}, period_ns));
   CHECK_FALSE(bans.has_bans(period_ns));
-  CHECK(bans.ban({1, 2, 7}, {}, period_ns));
+  CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, period_ns));
   CHECK(bans.rejects({1, 2, 7}, 3 * period_ns - 1));
-  for (std::int64_t hour = 1; hour < 100; ++hour) CHECK(bans.ban({1, 2, 7}, {}, hour * RequestBans::longest_period_ns));
+  for (std::int64_t hour = 1; hour < 100; ++hour)
+    CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, hour * RequestBans::longest_period_ns));
 }
 
 TEST_CASE("a ban widens from the client to the actor and the type, and only if the narrower one has not helped") {

@@ -23,13 +23,16 @@ std::int64_t coarse_now_ns() {
   return now.tv_sec * 1'000'000'000 + now.tv_nsec;
 }
 
-/// Returns the bytes that malloc() has handed out. Takes time in proportion to the number of free blocks.
-std::int64_t heap_bytes() {
-  const struct mallinfo2 heap = ::mallinfo2();
-  return static_cast<std::int64_t>(heap.uordblks + heap.hblkhd);
+QueryBans::Source source_of_query(const Address& actor, const Handler& handler, std::uint64_t connection) {
+  return {actor.type * 31 + handler.message_type, connection};
 }
 
 }  // namespace
+
+std::int64_t allocated_heap_bytes() {
+  const struct mallinfo2 heap = ::mallinfo2();
+  return static_cast<std::int64_t>(heap.uordblks + heap.hblkhd);
+}
 
 InvocationMonitor::InvocationMonitor(const Application& application, Options options, const Delivery* const* delivery)
     : options_(std::move(options)),
@@ -71,14 +74,14 @@ bool InvocationMonitor::skips_saves() const {
 }
 
 void InvocationMonitor::measure_heap() {
-  heap_bytes_ = --measured_batches_ != 0 ? std::optional(heap_bytes()) : std::nullopt;
+  heap_bytes_ = --measured_batches_ != 0 ? std::optional(allocated_heap_bytes()) : std::nullopt;
 }
 
 /// Measuring the heap is slow, so it is done only in the batches that follow a trap. Any other trap is assumed to leak
 /// the average, or the size of its message.
 void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::optional<Skip::Request>& request) {
   if (options_.request_bans == nullptr) return;
-  const std::int64_t now_bytes = heap_bytes();
+  const std::int64_t now_bytes = allocated_heap_bytes();
   std::int64_t leaked = std::max(std::ssize(delivery.payload), measured_leak_bytes_ / std::max(measured_leaks_, 1L));
   if (heap_bytes_) {
     leaked = now_bytes - *heap_bytes_;
@@ -114,7 +117,7 @@ void InvocationMonitor::resume() {
 /// A call with -1 and a later call with 1 exclude the time and memory that were used between them.
 void InvocationMonitor::shift_baselines(std::int64_t sign) {
   if (paused_limit_ == TimeLimit::handler) {
-    if (heap_bytes_) *heap_bytes_ += sign * heap_bytes();
+    if (heap_bytes_) *heap_bytes_ += sign * allocated_heap_bytes();
     return;
   }
   paused_ns_ += sign * coarse_now_ns();
@@ -124,7 +127,7 @@ void InvocationMonitor::shift_baselines(std::int64_t sign) {
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
   if (options_.query_bans == nullptr)
     return static_cast<void>(run_with_landing([&] { call.handler.reply(call.root, call.payload, call.context); }));
-  const QueryBans::Source source{call.context.self().type * 31 + call.handler.message_type, connection};
+  const QueryBans::Source source = source_of_query(call.context.self(), call.handler, connection);
   const std::int64_t started_ns = coarse_now_ns();
   const bool is_suspect = options_.query_bans->may_have_failed(source.handler);
   const std::optional<TimeLimit> limit = is_suspect ? options_.query_bans->admit(source, started_ns) : TimeLimit::query;
@@ -138,6 +141,16 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
        .leaked_bytes = is_suspect ? resident_bytes() - bytes_before - (has_paused ? paused_resident_bytes_ : 0) : 0,
        .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query},
       call.context.self().string_key);
+}
+
+void InvocationMonitor::charge_query(const Delivery& query, const Handler& handler,
+                                     const QueryBans::Failure& rebuild) const {
+  if (options_.query_bans == nullptr) return;
+  const QueryBans::Source source = source_of_query(query.target, handler, query.requester.bits());
+  if (options_.query_bans->note_failure(source, rebuild, coarse_now_ns()) != QueryBans::Report::disabled) return;
+  log(LogLevel::error, "executor",
+      "the query {} is suspended until the node restarts, because the hosted objects that it interrupts leak memory",
+      context_.application->message_name(handler.message_type));
 }
 
 /// Runs a query handler. Returns false if it was abandoned, in which case the signal handler jumps back here.

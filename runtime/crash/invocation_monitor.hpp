@@ -18,6 +18,9 @@
 
 namespace lockstep {
 
+/// Returns the bytes that malloc() has handed out. Takes time in proportion to the number of free blocks.
+[[nodiscard]] std::int64_t allocated_heap_bytes();
+
 class InvocationMonitor {
  public:
   /// The targets of the pointers must outlive the monitor.
@@ -86,6 +89,8 @@ class InvocationMonitor {
     std::atomic_signal_fence(std::memory_order_seq_cst);
     marker_.step();
   }
+  /// See CrashMarker::steps.
+  [[nodiscard]] const std::atomic<std::uint64_t>& steps() const { return marker_.steps; }
   [[nodiscard]] bool is_running() const { return marker_.steps.load(std::memory_order_relaxed) % 2 != 0; }
   [[nodiscard]] const InvocationInfo& current() const { return marker_.invocation; }
   /// Records whether the current invocation is running the constructor or start() of a new actor.
@@ -111,6 +116,8 @@ class InvocationMonitor {
   /// Runs a query handler. Traps if the handler crashes, times out or has been suspended after earlier failures. After
   /// a crash or timeout, the destructors of the handler's local variables do not run.
   void run_query(const QueryCall& call, std::uint64_t connection);
+  /// Adds the cost of a rebuild to the failure of `query`, which has made it necessary.
+  void charge_query(const Delivery& query, const Handler& handler, const QueryBans::Failure& rebuild) const;
 
  private:
   void select_skips();

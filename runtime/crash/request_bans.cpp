@@ -12,9 +12,9 @@ const RequestBans& RequestBans::none() {
   return empty;
 }
 
-bool RequestBans::ban(const Skip::Request& request, const InvocationId& cause, std::int64_t now_ns) {
-  if (rejects(request, now_ns)) return false;
-  renew(request, cause, now_ns);
+bool RequestBans::ban(const Target& target, const InvocationId& cause, std::int64_t now_ns) {
+  if (is_banned(target, now_ns)) return false;
+  renew(target, cause, now_ns);
   return true;
 }
 
@@ -89,9 +89,21 @@ bool RequestBans::add_leak(std::int64_t bytes) {
   return bytes > 0 && leaked_bytes_ > leak_limit_bytes;
 }
 
-bool RequestBans::rejects(const Skip::Request& request, std::int64_t now_ns) const {
+bool RequestBans::add_rebuild(const HandlerBan& handler, std::uint64_t principal, std::int64_t cost_ns,
+                              std::int64_t now_ns) {
+  constexpr std::int64_t time_per_cost = 10;
   const std::lock_guard guard(mutex_);
-  const auto found = bans_.find(request);
+  Rebuilds& recent = rebuilds_[handler];
+  if (recent.paid_at_ns <= now_ns) recent = {0, now_ns};
+  recent.count += 1;
+  recent.paid_at_ns += time_per_cost * cost_ns;
+  const bool is_repeated = !recent.principals.insert(principal).second;
+  return is_repeated && recent.count > free_rebuilds && recent.paid_at_ns - now_ns > time_per_cost * free_rebuild_ns;
+}
+
+bool RequestBans::is_banned(const Target& target, std::int64_t now_ns) const {
+  const std::lock_guard guard(mutex_);
+  const auto found = bans_.find(target);
   return found != bans_.end() && found->second.is_active(now_ns);
 }
 

@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <csignal>
+#include <cstdlib>
 #include <ctime>
 #include <fstream>
 #include <string>
@@ -15,6 +16,7 @@
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_bans.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
@@ -90,13 +92,31 @@ void Watchdog::report_if_slow(std::size_t executor, std::uint64_t steps, Interva
     log_line(LogLevel::warning, "executor", *warning);
 }
 
+/// Only a new process can release a lock that interrupted code holds. The waiting handler is not at fault, so this does
+/// not count as its crash.
+void Watchdog::end_if_deadlocked(Interval blocked) const {
+  constexpr Interval limit = std::chrono::seconds(5);
+  if (blocked < limit || handler_timeout_.count() == 0) return;
+  if (!detail::LiveObject::any_was_interrupted.load(std::memory_order_relaxed)) return;
+
+  log(LogLevel::error, "executor",
+      "an executor is blocked, probably on a lock that a hosted object held when a trap or a timeout interrupted it; "
+      "ending the process to release the lock; fix the cause of that trap or timeout, or build the library without "
+      "locks");
+  flush_log();
+  std::abort();
+}
+
 void Watchdog::watch() {
+  constexpr std::chrono::seconds long_rebuild(10);
   struct Seen {
     std::uint64_t steps = 0;
     Interval last_cpu{0};  // The thread's CPU time at the latest sample.
     // These two count from when `steps` was first seen. They leave out each interval that ends in a rebuild.
     Interval slept{0};
     Interval used_cpu{0};
+    Interval blocked{0};     // Since the thread last used the CPU.
+    Interval rebuilding{0};  // Since the running rebuild began, or was last reported.
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
@@ -111,10 +131,22 @@ void Watchdog::watch() {
     for (std::size_t i = 0; i < seen.size(); ++i) {
       CrashMarker& marker = executors_[i];
       const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
-      if (steps % 2 == 0) continue;
+      if (steps % 2 == 0) {
+        seen[i].rebuilding = {};
+        continue;
+      }
       const Interval cpu = time_on(marker.cpu_clock.load(std::memory_order_relaxed));
       const Interval added_cpu = cpu - std::exchange(seen[i].last_cpu, cpu);
       const TimeLimit limit = marker.limit.load(std::memory_order_relaxed);
+      seen[i].blocked = added_cpu.count() == 0 ? seen[i].blocked + pause : Interval(0);
+      seen[i].rebuilding = limit == TimeLimit::paused ? seen[i].rebuilding + pause : Interval(0);
+      end_if_deadlocked(seen[i].blocked);
+      if (seen[i].rebuilding >= long_rebuild) {
+        seen[i].rebuilding = {};
+        log(LogLevel::warning, "executor",
+            "executor {} has spent another {} s in rebuilds of hosted objects; if this does not end, restart the node",
+            i, long_rebuild.count());
+      }
       if (limit == TimeLimit::paused) continue;
       seen[i].slept += pause;
       seen[i].used_cpu += added_cpu;

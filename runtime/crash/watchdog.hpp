@@ -38,6 +38,7 @@ class Watchdog {
  private:
   using Interval = std::chrono::microseconds;
 
+  void end_if_deadlocked(Interval blocked) const;
   void watch();
   [[nodiscard]] Interval duration_of(TimeLimit limit) const;
   [[nodiscard]] Interval sample_interval(TimeLimit shortest) const;

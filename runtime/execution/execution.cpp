@@ -361,7 +361,15 @@ Result<void> Execution::check_rebuilds(std::uint64_t batch) const {
 }
 
 void Execution::rebuild_hosted_objects() {
-  for (const auto& each : executors_) each->host().hosted().rebuild_changed();
+  for (const auto& each : executors_) each->host().hosted().rebuild_all();
+}
+
+void Execution::free_hosted_objects() {
+  for (const auto& each : executors_) each->host().hosted().free_all();
+}
+
+void Execution::load_hosted_objects() {
+  for (const auto& each : executors_) each->host().hosted().rebuild_all(HostedObjects::Selection::used);
 }
 
 }  // namespace lockstep

@@ -168,8 +168,12 @@ class Execution {
   [[nodiscard]] const RebuildDifference* rebuild_difference() const;
   /// Fails with `diverged` if a rebuild has differed in a batch up to `batch`. Thread-safe.
   [[nodiscard]] Result<void> check_rebuilds(std::uint64_t batch = UINT64_MAX) const;
-  /// Calls HostedObjects::rebuild_changed() for each executor. None may be running.
+  /// Rebuilds the hosted objects whose rebuilds can differ. No executor may be running.
   void rebuild_hosted_objects();
+  /// Also constructs the other hosted objects, so that no request waits for that.
+  void load_hosted_objects();
+  /// See HostedObjects::free_all().
+  void free_hosted_objects();
   [[nodiscard]] const SharedReplyStore& reply_store() const { return reply_store_; }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {

@@ -52,9 +52,10 @@ bool has_held_events(const Actor& actor) {
   });
 }
 
-bool has_unsaved_changes(const ActorType& type, const std::byte* root) {
-  return std::ranges::any_of(type.hosted,
-                             [&](const detail::HostedField& field) { return field.log_in(root).count != 0; });
+bool has_selected_objects(const ActorType& type, const std::byte* root, HostedObjects::Selection selection) {
+  return std::ranges::any_of(type.hosted, [&](const detail::HostedField& field) {
+    return HostedObjects::selects(selection, field.log_in(root));
+  });
 }
 
 /// Checks a handler that has stopped its actor, or that ran while a stop was postponed. If the outcomes of two calls
@@ -272,6 +273,9 @@ inline void ActorHost::commit(ActorStep& step, Shard& shard, const auto& timers,
 
 inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
   step.undo();
+  if (!reports_undo_) return;
+
+  if (!step.actor.type->hosted.empty()) hosted_.roll_back(step.actor, trap);
   if (observer_ != nullptr) observer_->settled(step.actor, trap, {});
 }
 
@@ -301,9 +305,8 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     if (recorder_ != nullptr) recorder_->record_output(frame.info, depth_, frame.delivery, frame.mark);
   }
   // The destructor of a half-changed object may crash. This invocation must then be the one that is skipped.
-  shard.memory.live_objects().discard_interrupted(first_.arena.index());
-  for (const Participant* const each : participants_.all())
-    each->shard->memory.live_objects().discard_interrupted(each->arena.index());
+  HostedObjects::discard(first_.arena);
+  for (const Participant* const each : participants_.all()) HostedObjects::discard(each->arena);
   first_.arena.make_current();
   roll_back(trap, shard);
   return end_delivery(delivery(), shard, trap);
@@ -371,6 +374,7 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (is_refusal) {
     detail::clear_trap();
   } else {
+    if (trap != TrapKind::refused) hosted_.fail_read(reader_.arena());
     const std::uint64_t request = !delivery.requester.is_none() ? delivery.request : 0;
     TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
     if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
@@ -860,7 +864,7 @@ void ActorHost::renew_streams(std::uint64_t batch) {
   }
 }
 
-[[gnu::cold]] std::vector<Address> ActorHost::unsaved_actors() {
+[[gnu::cold]] std::vector<Address> ActorHost::actors_with(HostedObjects::Selection selection) {
   if (!has_hosted_objects()) return {};
   for (const ActorType& type : application_.actors())
     if (loader_ != nullptr && !type.hosted.empty()) loader_->load_type(type.id);
@@ -870,7 +874,7 @@ void ActorHost::renew_streams(std::uint64_t batch) {
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
       if (memory.is_stored(index)) continue;
       const std::byte* const root = memory.buffer_of(index).data() + sizeof(ArenaHeader) + sizeof(ActorHeader);
-      if (has_unsaved_changes(*application_.actor(memory.short_owner_of(index).type), root))
+      if (has_selected_objects(*application_.actor(memory.short_owner_of(index).type), root, selection))
         found.push_back(memory.owner_of(index));
     }
   }
@@ -878,9 +882,10 @@ void ActorHost::renew_streams(std::uint64_t batch) {
   return found;
 }
 
-[[gnu::cold]] Result<void> ActorHost::save_objects(const Address& address, std::uint64_t batch) {
+[[gnu::cold]] Result<void> ActorHost::save_objects(const Address& address, std::uint64_t batch,
+                                                   HostedObjects::Selection selection) {
   const Actor* const actor = find(address);
-  if (actor == nullptr || !has_unsaved_changes(*actor->type, actor->root())) return {};
+  if (actor == nullptr || !has_selected_objects(*actor->type, actor->root(), selection)) return {};
   if (monitor_.skips_saves()) return fail(ErrorCode::incomplete, "the save was skipped after a crash");
   const CurrentArena current = enter_thread();
   const std::uint32_t number = shard_of(address).number;
@@ -892,7 +897,7 @@ void ActorHost::renew_streams(std::uint64_t batch) {
                   .key = address.key,
                   .actor_type = address.type,
                   .kind = InvocationKind::save});
-  Result<void> saved = hosted_.save(*actor, HostedObjects::Selection::changed);
+  Result<void> saved = hosted_.save(*actor, selection);
   monitor_.leave();
   context_.delivery_ = latest;
   // An incomplete save changes the results of queries.

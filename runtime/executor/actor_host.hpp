@@ -118,11 +118,12 @@ class ActorHost final : private detail::Invoker {
 
   /// Thread-safe.
   [[nodiscard]] bool has_hosted_objects() const { return application_.has_hosted_objects(); }
-  /// Returns the actors whose hosted objects have unsaved changes, in ascending order. Loads all that may have any.
-  [[nodiscard]] std::vector<Address> unsaved_actors();
-  /// Saves the changed objects of an actor, after the last handler of `batch`. That counts as an invocation, so that
+  /// Returns the actors that have any of the selected objects, in ascending order. Loads all that may have any.
+  [[nodiscard]] std::vector<Address> actors_with(HostedObjects::Selection selection);
+  /// Saves the selected objects of an actor, after the last handler of `batch`. That counts as an invocation, so that
   /// a crash or a timeout can be skipped.
-  Result<void> save_objects(const Address& address, std::uint64_t batch);
+  Result<void> save_objects(const Address& address, std::uint64_t batch,
+                            HostedObjects::Selection selection = HostedObjects::Selection::changed);
 
   /// Returns the handle that find() attaches between handlers.
   [[nodiscard]] Arena& arena() { return first_.arena; }
@@ -150,6 +151,7 @@ class ActorHost final : private detail::Invoker {
   /// Sets the observer of all handlers and queries, which may be null. Call only between handlers.
   void observe_invocations(InvocationObserver* observer) {
     observer_ = observer;
+    reports_undo_ = observer != nullptr || has_hosted_objects();
     first_.arena.observe_writes(observer);
   }
   [[nodiscard]] InvocationObserver* invocation_observer() const { return observer_; }
@@ -296,6 +298,7 @@ class ActorHost final : private detail::Invoker {
   ChangeWatch changes_;
   std::unique_ptr<Compactor> compactor_;
   HostedObjects hosted_{*this};
+  bool reports_undo_ = has_hosted_objects();  // To the hosted objects or to an observer.
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

@@ -115,9 +115,11 @@ class ActorMetrics {
   /// updated whenever the state is hashed.
   Counter state_bytes;
   Counter fullest_shard_bytes;
-  Counter hosted_objects;  ///< Those that are in memory.
-  Counter save_all_ms;     ///< Duration of the last batch that has saved all hosted objects.
-  Counter followed_hints;  ///< See lockstep::Prefetch.
+  Counter hosted_objects;   ///< Those that are in memory.
+  Counter save_all_ms;      ///< Duration of the last batch that has saved all hosted objects.
+  Counter save_all_batch;   ///< The last of those batches that had anything to save.
+  Counter longest_save_ms;  ///< Of any such batch, single save or load.
+  Counter followed_hints;   ///< See lockstep::Prefetch.
 
  private:
   void count(const Actor& actor, std::uint64_t times);

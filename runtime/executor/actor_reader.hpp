@@ -20,6 +20,8 @@ class ActorReader {
   explicit ActorReader(std::size_t undo_budget_bytes) : arena_(undo_budget_bytes, /*is_preallocated=*/false) {}
 
   [[nodiscard]] bool is_open() const { return step_.has_value(); }
+  /// Returns the handle that the last open() has attached.
+  [[nodiscard]] const Arena& arena() const { return arena_; }
   /// Returns the struct of the actor that has arena `index`. Containers use that arena until close().
   [[nodiscard]] const std::byte* open(ShardMemory& memory, std::uint32_t index) {
     const detail::Uninterruptible section;

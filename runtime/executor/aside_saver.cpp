@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/aside_saver.hpp"
+#include "base/text.hpp"
+#include "lockstep/state_view.hpp"
 
 #include <fmt/format.h>
 
@@ -9,7 +11,27 @@
 
 namespace lockstep {
 
-const detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field) {
+std::string hosted_name(const ActorType& type, const Address& actor, const detail::HostedField& field) {
+  return fmt::format("{}/{}.{}", type.name, detail::PrintedKey(actor).view(), field.name);
+}
+
+std::string first_saved_difference(const ActorType& type, AsideSaver::Image before, AsideSaver::Image after,
+                                   std::string_view event) {
+  const auto text = [](const std::optional<StateView>& side) { return side ? side->text(8) : "absent"; };
+  const StateDescriptor descriptor = type.describe();
+  try {
+    const auto fields = diff({descriptor, before}, {descriptor, after}, 1);
+    if (fields.empty()) return {};
+    const std::string left = text(fields[0].left);
+    const std::string right = text(fields[0].right);
+    return fmt::format("{} is {}, but {} after {}", fields[0].path, excerpt_strings(left, right),
+                       excerpt_strings(right, left), event);
+  } catch (const StateError& error) {
+    return fmt::format("the saved form is corrupt ({})", error.what());
+  }
+}
+
+detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field) {
   const detail::LiveObjects* const objects = actor.arena->owner().objects;
   if (objects == nullptr) return nullptr;
   return objects->find(actor.arena->index(), actor.arena->offset_of(actor.root() + field.offset));
@@ -47,16 +69,16 @@ Result<AsideSaver::Image> AsideSaver::save_into(Image image, const Actor& actor)
 
 Result<AsideSaver::Image> AsideSaver::save_only(const Actor& actor, const detail::HostedField& field,
                                                 const void* object) {
-  if (object == nullptr) object = current_object_of(actor, field);
-  if (object == nullptr) {
+  if (object == nullptr && current_object_of(actor, field) == nullptr) {
     copy(*actor.arena);
   } else {
     const std::uint32_t root_bytes = actor.type->first_block_bytes();
     clear(Arena::initial_bytes(root_bytes));
     Arena::format(buffer_.data(), actor.type->arena_bytes, root_bytes);
     std::memcpy(buffer_.data() + sizeof(ArenaHeader), actor.arena->first_block_data(), root_bytes);
+    std::memset(buffer_.data() + sizeof(ArenaHeader) + sizeof(ActorHeader), 0, actor.type->root_bytes);
   }
-  return save_fields(*actor.type, {&field, 1}, nullptr, object);
+  return save_fields(*actor.type, {&field, 1}, object == nullptr ? &actor : nullptr, object);
 }
 
 /// Makes the buffer all zeros, and at least `bytes` long.
@@ -99,10 +121,11 @@ Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type, std::sp
     if (!rebuild_failure_.empty()) failure = std::exchange(rebuild_failure_, {});
     if (!failure.empty()) {
       arena_.undo();
+      if (original != nullptr && current_object_of(*original, field) != nullptr)
+        live_object_of(*original, field)->interrupt();
       failure_reason_ = failure;
-      return fail(ErrorCode::incompatible,
-                  fmt::format("cannot show the hosted object {}/{}.{}: {}", type.name,
-                              detail::PrintedKey(aside.address()).view(), field.name, failure));
+      return fail(ErrorCode::incompatible, fmt::format("cannot show the hosted object {}: {}",
+                                                       hosted_name(type, aside.address(), field), failure));
     }
     arena_.commit();
   }

@@ -15,7 +15,8 @@
 namespace lockstep {
 
 /// Each function returns an image that is valid until the next call, or the original image if the actor has no Hosted.
-/// It fails if the hosted code traps, or if a rebuild differs from the original run. Not thread-safe.
+/// It fails if the hosted code traps, or if a rebuild differs from the original run. A live object whose save() has
+/// trapped is interrupted. Not thread-safe.
 class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
  public:
   using Image = std::span<const std::byte>;
@@ -30,8 +31,8 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   [[nodiscard]] Result<Image> save(const ActorType& type, Image image);
   /// Saves the live objects of `actor` into a copy of another image of the same state.
   [[nodiscard]] Result<Image> save_into(Image image, const Actor& actor);
-  /// A faster save(), in whose result only `field` may be read. Copies no container if the live object is current.
-  /// Saves `object` in its place, unless that is null.
+  /// A faster save(), in whose result only `field` may be read. If the live object is current, all other fields are
+  /// zeros. Saves `object` in its place, unless that is null.
   [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field,
                                         const void* object = nullptr);
 
@@ -56,8 +57,15 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   std::string failure_reason_;
 };
 
+/// Returns a name such as `venue.Book/1.engine`.
+[[nodiscard]] std::string hosted_name(const ActorType& type, const Address& actor, const detail::HostedField& field);
+/// Compares two saves of an actor. Returns a text such as "engine.last is 2, but 0 after EVENT", or "" for equal
+/// values.
+[[nodiscard]] std::string first_saved_difference(const ActorType& type, AsideSaver::Image before,
+                                                 AsideSaver::Image after, std::string_view event);
+
 /// Returns the entry of a field, or null. Its object may be out of date.
-[[nodiscard]] const detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field);
+[[nodiscard]] detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field);
 /// Returns the live object of a field, or null if it is missing or out of date.
 [[nodiscard]] const void* current_object_of(const Actor& actor, const detail::HostedField& field);
 

@@ -121,6 +121,9 @@ class Executor {
   /// Returns the principals with the most bytes of stored replies in this executor's shards. Thread-safe.
   [[nodiscard]] const LargestHolders& reply_holders() const { return sessions_.largest_holders(); }
 
+  /// Returns the client's request that led to `delivery`, if it is in the running batch.
+  [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
+
  private:
   enum class Phase : std::uint8_t {
     idle,
@@ -158,7 +161,6 @@ class Executor {
   void delay_request(const RecordHeader& header, std::uint32_t shard);
   [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
   void finish_after_jump();
-  [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
   template <bool has_peers>
   [[nodiscard, gnu::noinline]] bool select_records();
   SessionTable::Session* acknowledge(const RecordHeader& header);

@@ -48,7 +48,7 @@ std::span<Participant* const> HostHandle::participants() const {
 }
 
 std::vector<Address> HostHandle::unsaved_actors() const {
-  return host_->unsaved_actors();
+  return host_->actors_with(HostedObjects::Selection::changed);
 }
 
 Result<void> HostHandle::save_objects(const Address& address, std::uint64_t batch) const {

@@ -58,6 +58,7 @@ class HostHandle {
   [[nodiscard]] std::span<Participant* const> participants() const;
 
   // Hosted objects.
+  /// Returns the actors whose objects have unsaved changes, in ascending order.
   [[nodiscard]] std::vector<Address> unsaved_actors() const;
   Result<void> save_objects(const Address& address, std::uint64_t batch) const;
   /// See HostedObjects::accept_differences().

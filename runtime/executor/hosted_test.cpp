@@ -7,6 +7,7 @@
 #include <cassert>
 #include <cerrno>
 #include <functional>
+#include <numeric>
 #include <random>
 #include <stdexcept>
 #include <string>
@@ -54,7 +55,7 @@ struct Notebook {
 
   void save(Saved& saved) const {
     for (const std::string& line : lines) saved.emplace_back(line);
-    assert(!ends_with("unsavable"));
+    read(ends_with("unsavable") ? Fault::asserts : Fault::none);
   }
   std::size_t apply(const Append& append) {
     lines.resize(lines.size() + append.count, fmt::format("a line that needs a block of its own: {}", ++unsaved));
@@ -66,10 +67,17 @@ struct Notebook {
   const std::string& apply(const Do& line) { return lines.emplace_back(line.text()->str()); }
   void apply(const Bump& size) { lines.resize(static_cast<std::size_t>(size.amount())); }
   [[nodiscard]] std::uint64_t checksum() const { return lines.size() * 100 + unsaved + checksum_error; }
+  void read(Fault fault) const {
+    is_reading = true;
+    if (fault == Fault::throws) throw std::runtime_error("cannot read");
+    assert(fault != Fault::asserts);
+    is_reading = false;
+  }
   [[nodiscard]] bool ends_with(std::string_view line) const { return !lines.empty() && lines.back() == line; }
 
   std::vector<std::string> lines;
   std::uint64_t unsaved = 0;
+  mutable bool is_reading = false;
 };
 
 /// Has the default schedule of saves.
@@ -89,6 +97,47 @@ struct Tally {
   std::int64_t total;
 };
 
+int undos = 0;
+bool has_wrong_undo = false;
+
+/// A stack with an exact save and an undo(). The save is not exact once the stack has a negative number.
+struct Pile {
+  using Saved = Vector<std::int64_t>;
+  using Changes = lockstep::Changes<Bump>;
+  static constexpr auto save_mode = SaveMode::exact;
+  static constexpr int changes_per_save = on_request;
+
+  explicit Pile(const Saved& saved) {
+    for (const std::int64_t number : saved) numbers.push_back(std::abs(number));
+    ++constructions;
+  }
+  void save(Saved& saved) const {
+    for (const std::int64_t number : numbers) saved.push_back(number);
+  }
+  void apply(const Bump& bump) { numbers.push_back(bump.amount()); }
+  [[nodiscard]] std::int64_t checksum() const { return std::accumulate(numbers.begin(), numbers.end(), 0L); }
+  void commit() { committed = numbers.size(); }
+  void undo() {
+    ++undos;
+    if (!has_wrong_undo) numbers.resize(committed);
+  }
+
+  std::vector<std::int64_t> numbers;
+  std::size_t committed = 0;
+};
+
+std::uint64_t last_ticket = 0;
+
+/// Takes its numbers from a global counter, and has no checksum.
+struct Tickets {
+  using Saved = std::uint64_t;
+  using Changes = lockstep::Changes<Bump>;
+
+  explicit Tickets(const Saved&) {}
+  void save(Saved&) const {}
+  std::vector<std::uint64_t> apply(const Bump&) { return {++last_ticket}; }
+};
+
 struct Desk;
 using Script = std::function<void(Desk&, Transaction&)>;
 Script script;
@@ -96,16 +145,19 @@ Script script;
 struct Desk {
   static constexpr auto name = "desk";
   static constexpr std::uint64_t arena_bytes = 16U << 20U;
-  using Accepts = lockstep::Accepts<Alarm, Do>;
+  using Accepts = lockstep::Accepts<Alarm, Do, Bump>;
   struct Drawer {
     Hosted<Tally> tally;
   };
 
   Hosted<Notebook> notebook;
   Drawer drawer;
+  Hosted<Pile> pile;
+  Hosted<Tickets> tickets;
 
   void on(const Alarm&, Transaction& tx) { script(*this, tx); }
   void on(const Do& line, Context& cx) { notebook.apply(cx, line); }
+  void on(const Bump& bump, Context& cx) { pile.apply(cx, bump); }
 };
 
 class Desks final : private TrapSink {
@@ -115,15 +167,16 @@ class Desks final : private TrapSink {
     node_->run(journal_.batch(0));
   }
 
-  /// Runs `handler` in a batch of its own, and returns its trap. A refusal is none.
-  TrapKind run(Script handler, std::uint64_t key = 0) {
+  /// Runs `handler` in a batch of its own, `times` times, and returns its last trap. A refusal is none.
+  TrapKind run(Script handler, std::uint64_t key = 0, int times = 1) {
     script = std::move(handler);
     trap_ = TrapKind::none;
-    journal_.add({.target = ref<Desk>(key).address(),
-                  .message_type = message_id<Alarm>,
-                  .requester = Requester::of_connection(route_id(1, 0, 1)),
-                  .request = journal_.size()},
-                 builder_.encode<Alarm>(0U), 1);
+    for (int i = 0; i != times; ++i)
+      journal_.add({.target = ref<Desk>(key).address(),
+                    .message_type = message_id<Alarm>,
+                    .requester = Requester::of_connection(route_id(1, 0, 1)),
+                    .request = journal_.size()},
+                   builder_.encode<Alarm>(0U), 1);
     node_->run(journal_.seal(1));
     return trap_;
   }
@@ -256,6 +309,7 @@ TEST_CASE("a save that fails loses nothing, and is tried again") {
     const auto write = [line](Desk& desk, Context& cx) { desk.notebook.apply<Do>(cx, 0U, 0U, 0U, line); };
     for (int i = 0; i != 7; ++i) CHECK(desks.run(write) == TrapKind::none);
     CHECK(desks.metrics().failed_saves_total.value() == 1);
+    desks.run([](Desk& desk, Context&) { CHECK_FALSE(desk.notebook->is_reading); });
     desks.restart();
     desks.append();
     CHECK(desks.metrics().saves_total.value() == 1);
@@ -349,7 +403,7 @@ TEST_CASE("a rebuild reports the first change that differs, unless a break is co
   checksum_error = 0;
   desks.restart();
   const auto before = desks.image();
-  desks.objects().rebuild_changed();
+  desks.objects().rebuild_all();
   CHECK(desks.image() == before);
   REQUIRE(desks.objects().difference() != nullptr);
   CHECK(desks.objects().difference()->seq == seq);
@@ -360,6 +414,121 @@ TEST_CASE("a rebuild reports the first change that differs, unless a break is co
   CHECK(desks.lines().size() == 3);
   CHECK(desks.metrics().loads_total.value() == 1);
   CHECK(desks.objects().difference() == nullptr);
+}
+
+TEST_CASE("a rebuild compares the results of a class without a checksum") {
+  Desks desks;
+  desks.run([](Desk& desk, Context& cx) { desk.tickets.apply(cx, Bump(1)); });
+  desks.restart();
+  desks.objects().rebuild_all();
+  REQUIRE(desks.objects().difference() != nullptr);
+  CHECK(desks.objects().difference()->text.contains("gave another result"));
+}
+
+TEST_CASE("an object is not used again after a trap in its const function") {
+  for (const Fault fault : {Fault::throws, Fault::asserts}) {
+    Desks desks;
+    desks.append();
+    const auto read = [](const Desk& desk, Fault how) { return desk.notebook->read(how), 0; };
+    const auto check = [](Desk& desk, Context&) { CHECK_FALSE(desk.notebook->is_reading); };
+    CHECK(desks.run([&](Desk& desk, Context&) { read(desk, fault); }) != TrapKind::none);
+    desks.run(check);
+    CHECK(desks.run([&](Desk&, Transaction& tx) { static_cast<void>(tx.read(ref<Desk>(0), read, fault)); }, 1) !=
+          TrapKind::none);
+    desks.run(check);
+
+    desks.run([](Desk&, Context&) { throw std::runtime_error("this handler has used no object"); });
+    desks.run(check);
+    CHECK(desks.metrics().rebuilds_total.value() == 2);
+  }
+}
+
+TEST_CASE("undo() replaces the rebuild for all changes of a transaction, unless it leaves another checksum") {
+  Desks desks;
+  const auto push_twice = [](Desk&, Transaction& tx) {
+    for (const int number : {1, 2}) tx.invoke<Bump>(ref<Desk>(1), number);
+  };
+  const auto refuse = [&](Desk& desk, Transaction& tx) {
+    push_twice(desk, tx);
+    tx.refuse<Count>(0);
+  };
+  const auto check = [](Desk& desk, Context&) { CHECK(desk.pile->numbers == std::vector<std::int64_t>{1, 2}); };
+  undos = 0;
+  desks.run(push_twice);
+  desks.run(refuse);
+  desks.run([&](Desk& desk, Transaction& tx) {
+    push_twice(desk, tx);
+    throw std::runtime_error("a trap");
+  });
+  desks.run(check, 1);
+  CHECK(undos == 2);
+  CHECK(desks.metrics().rebuilds_total.value() == 0);
+
+  has_wrong_undo = true;
+  desks.run(refuse);
+  has_wrong_undo = false;
+  desks.run(check, 1);
+  CHECK(desks.metrics().rebuilds_total.value() == 1);
+}
+
+TEST_CASE("a handler chooses when to save, and an exact save keeps the object") {
+  Desks desks;
+  const auto push = [](Desk& desk, Context& cx) { desk.pile.apply(cx, Bump(1)); };
+  desks.run(push, 0, 300);
+  desks.run([](Desk& desk, Context& cx) {
+    desk.pile.save(cx);
+    cx.refuse<Count>(0);
+  });
+  for (int i = 0; i != 4; ++i) desks.append();
+  CHECK(desks.metrics().saves_total.value() == 1);  // Of the notebook.
+
+  const int before = constructions;
+  desks.run([](Desk& desk, Context& cx) { desk.pile.save(cx); });
+  desks.run(push);
+  CHECK(desks.metrics().saves_total.value() == 2);
+  CHECK(constructions == before);
+  desks.restart();
+  desks.run([](Desk& desk, Context&) { CHECK(desk.pile->checksum() == 301); });
+  CHECK(desks.objects().difference() == nullptr);
+}
+
+TEST_CASE("a save that is not exact, although its class says so, is a divergence until a break") {
+  Desks desks;
+  desks.run([](Desk& desk, Context& cx) {
+    desk.pile.apply(cx, Bump(-1));
+    desk.pile.save(cx);
+  });
+  desks.restart();
+  desks.objects().rebuild_all();
+  REQUIRE(desks.objects().difference() != nullptr);
+  CHECK(desks.objects().difference()->text.contains("not exact"));
+
+  desks.run([](Desk& desk, Context& cx) { desk.pile.apply(cx, Bump(-1)); });
+  desks.objects().run_break();
+  desks.restart();
+  desks.objects().rebuild_all();
+  CHECK(desks.objects().difference() == nullptr);
+}
+
+TEST_CASE("the requests of one batch cause only a few slow rebuilds") {
+  const Script refuse = [](Desk& desk, Context& cx) {
+    desk.notebook.apply(cx, Append{});
+    cx.refuse<Count>(0);
+  };
+  const Script catch_failure = [](Desk& desk, Context& cx) {
+    try {
+      desk.notebook.apply(cx, Append{Fault::throws});
+    } catch (const std::runtime_error&) {
+      cx.reply<Count>(0);
+    }
+  };
+  for (const Script& hostile : {refuse, catch_failure}) {
+    Desks desks;
+    for (int i = 0; i != 4; ++i) desks.append({.count = 4'000});
+    CHECK(desks.run(hostile, 0, 100) == TrapKind::skipped);
+    CHECK(desks.lines().size() == 16'000);
+    CHECK(desks.metrics().rebuilds_total.value() == 4);
+  }
 }
 
 TEST_CASE("the layout of a hosted object matches the golden file") {

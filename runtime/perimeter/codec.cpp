@@ -88,7 +88,8 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::pending:
       return "one of the request's calls got stuck, so it may complete later or not at all; query its result";
     case wire::WireError::quarantined:
-      return "this type of request is banned for a time, because it crashed the program or leaked memory; retry later";
+      return "this type of request is banned for a time, because it crashed the program, leaked memory or caused slow "
+             "rebuilds; retry later";
     case wire::WireError::wrong_cluster:
       return "this node is not in the cluster that the client first reached; after a restore, create a new client";
     case wire::WireError::behind:

@@ -55,6 +55,7 @@ class ActorDirectory final : public detail::QuerySource {
 
   const std::byte* open(const Address& actor) override;
   void close() override { reader_.close(); }
+  [[nodiscard]] const Arena& last_opened() const { return reader_.arena(); }
   const Address* next(const Address& from, bool is_inclusive) const override;
   std::string_view next(detail::IndexId index, std::string_view from, bool is_inclusive) const override;
   /// Returns a time that is no later than the deadline of any timer.

@@ -76,6 +76,8 @@ TrapKind QueryRunner::run(const Actor& actor, const Handler& handler, const Deli
     observer->after(trap, host_.stage().staged());
   // Undo writes to `mutable` members. Queries are not replicated, so such a write would make this replica diverge.
   arena_.undo();
+  if (trap != TrapKind::none) [[unlikely]]
+    interrupt_objects(trap, handler, query);
   if (observer != nullptr) [[unlikely]]
     observer->settled(actor, trap, {});
   return trap;
@@ -93,7 +95,16 @@ TrapKind QueryRunner::run_on_initial_state(const ActorType& type, const Handler&
   };
   const TrapKind trap = host_.traps().guard(user_code, TrapReporter::Code::query);
   arena_.undo();
+  if (trap != TrapKind::none) interrupt_objects(trap, handler, query);
   return trap;
+}
+
+/// The query may have ended inside a hosted object of its own actor, or of the one that it was reading.
+[[gnu::noinline]] void QueryRunner::interrupt_objects(TrapKind trap, const Handler& handler, const Delivery& query) {
+  if (trap == TrapKind::refused || trap == TrapKind::query_suspended) return;
+  host_.hosted().fail_query(arena_, query, handler, trap);
+  if (handler.is_global && directory_ != nullptr)
+    host_.hosted().fail_query(directory_->last_opened(), query, handler, trap);
 }
 
 inline void QueryRunner::call(const Handler& handler, const std::byte* root, const Delivery& query) {

@@ -29,6 +29,7 @@ class QueryRunner {
  private:
   [[nodiscard]] TrapKind run(const Actor& actor, const Handler& handler, const Delivery& query);
   [[nodiscard]] TrapKind run_on_initial_state(const ActorType& type, const Handler& handler, const Delivery& query);
+  void interrupt_objects(TrapKind trap, const Handler& handler, const Delivery& query);
   void call(const Handler& handler, const std::byte* root, const Delivery& query);
 
   const Application& application_;

@@ -10,6 +10,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/actor_metrics.hpp"
+#include "runtime/storage/kept_objects.hpp"
 
 namespace lockstep {
 namespace {
@@ -361,8 +362,10 @@ void SnapshotAgent::plan_pruning(const Now& now) {
 int SnapshotAgent::store(std::int64_t now_ns) {
   if (control_.stored.read() != index_) return 0;
   const std::uint64_t previous = control_.mark.previous_index;
-  const auto removed = previous == index_ ? remove_older_snapshots(disk_, options_.directory, 1, previous)
-                                          : remove_unneeded_snapshots(disk_, options_.directory, history_limits());
+  auto removed = previous == index_ ? remove_older_snapshots(disk_, options_.directory, 1, previous)
+                                    : remove_unneeded_snapshots(disk_, options_.directory, history_limits());
+  if (removed && execution_.application().has_hosted_objects())
+    removed = remove_kept_objects(disk_, options_.directory, 0, index_);
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);

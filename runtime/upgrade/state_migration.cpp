@@ -192,10 +192,18 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
-  if (!must_rebuild && header.capacity_bytes() == type.now->arena_bytes) return image;
+  const auto log_of = [&](const HostedPart& part) -> detail::ChangeLog& {
+    return *reinterpret_cast<detail::ChangeLog*>(&image[actor_struct_offset + part.log_offset]);
+  };
+  const auto is_exact = [](const detail::HostedField& field) { return field.type->save_mode == SaveMode::exact; };
+  const bool drops_checksums = std::ranges::none_of(type.now->hosted, is_exact) &&
+                               std::ranges::any_of(type.hosted, &detail::ChangeLog::has_history, log_of);
+  if (!must_rebuild && !drops_checksums && header.capacity_bytes() == type.now->arena_bytes) return image;
 
   // Verify the old image first, because the digest of the migrated image would hide any corruption.
   if (arena_digest(image) != entry.digest) throw StateError("the actor's memory does not match the state hash");
+  for (const HostedPart& part : type.hosted)
+    if (drops_checksums) log_of(part).checksum = 0;
   const std::span<const std::byte> result = must_rebuild ? rebuild(type, entry, image) : image;
   const std::uint64_t reserved_bytes =
       16 * std::uint64_t{old_block<ActorHeader>(result, Arena::first_block)[0].reserved_units};
@@ -252,10 +260,13 @@ void ActorMigrator::construct_objects(const ActorType& type, const SnapshotArena
     const CurrentArena current(arena_);
     const SealedArena sealed;
     detail::clear_trap();
+    std::uint64_t checksum = 0;
     try {
       guard_.run(entry, [&] {
         environment_.enter_thread();
-        field.type->destroy(field.type->construct(root + field.offset));
+        void* const object = field.type->construct(root + field.offset);
+        checksum = field.type->exact_checksum(object);
+        field.type->destroy(object);
       });
       if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);
     } catch (...) {
@@ -263,6 +274,13 @@ void ActorMigrator::construct_objects(const ActorType& type, const SnapshotArena
           fmt::format(".{}", field.name),
           "the new release cannot construct the hosted object: " + detail::ConversionFailure::current().reason};
     }
+
+    const detail::ChangeLog& log = field.log_in(root);
+    if (checksum == 0 || log.count != 0 || log.checksum == 0 || checksum == log.checksum) continue;
+    throw detail::ConversionFailure{
+        fmt::format(".{}", field.name),
+        "the hosted object has another checksum than at its exact save, so the save may have lost data; to accept "
+        "that, or to change checksum(), declare SaveMode::complete for one release"};
   }
 }
 

@@ -8,6 +8,7 @@
 #include <functional>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <ranges>
 #include <sstream>
 #include <string_view>
 #include <thread>
@@ -131,7 +132,8 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
 
 NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, StateMachine& state) {
   constexpr const char* phase_names[] = {"idle", "rehearsing", "rehearsed", "migrating", "activating", "abandoned"};
-  const auto [progress, pause_ms] = agent.status();
+  const auto [progress, pause_ms, expected_save_ms, save_ms] = agent.status();
+  const auto saves = std::views::values(save_ms);
   return {.phase = phase_names[static_cast<int>(progress.phase)],
           .has_snapshot =
               state.snapshots() != nullptr && state.snapshots()->reply().last_index > state.genesis().frozen_batch,
@@ -140,7 +142,9 @@ NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, StateMachine& stat
           .plan = progress.plan,
           .expected_pause_ms = progress.expected_pause_ms,
           .reason = progress.reason,
-          .pause_ms = pause_ms};
+          .pause_ms = pause_ms,
+          .expected_save_ms = expected_save_ms,
+          .save_ms = {saves.begin(), saves.end()}};
 }
 
 std::string_view outcome_name(ChangeOutcome outcome) {

@@ -84,6 +84,8 @@ struct NodeStatus {
     std::uint32_t expected_pause_ms = 0;
     std::string reason = {};
     std::optional<std::uint64_t> pause_ms = {};
+    std::optional<std::uint64_t> expected_save_ms = {};
+    std::vector<std::uint64_t> save_ms = {};
   };
   struct Fence {
     std::uint64_t at_batch = 0;

@@ -19,12 +19,17 @@ BundleSaver::BundleSaver(const NodeConfig& config, StateMachine& state, std::fun
     : config_(config), state_(state), wake_executors_(std::move(wake_executors)), thread_([this] { run(); }) {}
 
 BundleSaver::~BundleSaver() {
+  stop();
+  if (waiting_) write(waiting_->first, waiting_->second);
+}
+
+void BundleSaver::stop() {
   {
     const std::lock_guard lock(mutex_);
     stopped_ = true;
   }
   changed_.notify_one();
-  thread_.join();
+  if (thread_.joinable()) thread_.join();
 }
 
 void BundleSaver::request(const cluster::DivergenceAlarm& alarm) {
@@ -63,14 +68,7 @@ Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
   return {config_.cluster_node, describe_host(), rings};
 }
 
-void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
-  const Evidence evidence = collect(alarm);
-  saved_batch_ = evidence.header().last_batch;
-  // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
-  // member can execute a batch before its own disk has stored it.
-  while (!stopped_ && state_.execution().pool().durable().read() < saved_batch_)
-    std::this_thread::sleep_for(bundle_poll_interval);
-  state_.checkpoints().save();
+void BundleSaver::write(const cluster::DivergenceAlarm& alarm, const Evidence& evidence) const {
   const auto path = save_bundle(config_.data, alarm.batch, evidence);
   if (!path)
     return log(LogLevel::error, "cluster",
@@ -82,6 +80,19 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
       "saved a divergence bundle; to find the cause, copy the newest bundle from the data directory of node {0} and "
       "run: {1} replay bisect {2} bundle-*-node{0}",
       alarm.peer, program_invocation_name, *path);
+}
+
+void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
+  Evidence evidence = collect(alarm);
+  saved_batch_ = evidence.header().last_batch;
+  // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
+  // member can execute a batch before its own disk has stored it.
+  while (!stopped_ && state_.execution().pool().durable().read() < saved_batch_)
+    std::this_thread::sleep_for(bundle_poll_interval);
+  state_.checkpoints().save();
+  // A member outside the majority is about to stop, and then keeps its hosted objects.
+  if (alarm.is_in_majority || !state_.execution().application().has_hosted_objects()) return write(alarm, evidence);
+  waiting_.emplace(alarm, std::move(evidence));
 } catch (const std::exception& error) {
   // Only log the error, such as std::bad_alloc for a large bundle, because the member must continue to serve.
   log(LogLevel::error, "cluster",

@@ -10,7 +10,9 @@
 #include <deque>
 #include <functional>
 #include <mutex>
+#include <optional>
 #include <thread>
+#include <utility>
 
 #include "replay/core/evidence.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
@@ -23,8 +25,11 @@ class BundleSaver {
   /// The saved diagnostics include each executor's log of recent handler writes, so each executor of `state` must have
   /// an EvidenceRecorder. `wake_executors` must be thread-safe.
   BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
-  /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
+  /// Calls stop(), and saves the bundle that has waited for the kept objects of a fenced member.
   ~BundleSaver();
+
+  /// Finishes all other work. The executor threads must have stopped.
+  void stop();
 
   /// Asks the background thread to save diagnostics for this divergence, and returns at once. Thread-safe.
   void request(const cluster::DivergenceAlarm& alarm);
@@ -32,17 +37,19 @@ class BundleSaver {
  private:
   void run();
   void save(const cluster::DivergenceAlarm& alarm);
+  void write(const cluster::DivergenceAlarm& alarm, const Evidence& evidence) const;
   [[nodiscard]] Evidence collect(const cluster::DivergenceAlarm& alarm);
 
   const NodeConfig& config_;
   StateMachine& state_;
   std::function<void()> wake_executors_;
   std::uint64_t saved_batch_ = 0;  // Last batch covered by the diagnostics that were saved most recently.
+  std::optional<std::pair<cluster::DivergenceAlarm, Evidence>> waiting_;
 
   std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
   std::condition_variable changed_;
   std::deque<cluster::DivergenceAlarm> alarms_;
-  // Set by the destructor, once the executor threads have stopped. They can then no longer call
+  // Set by stop(), once the executor threads have stopped. They can then no longer call
   // EvidenceRecorder::poll(), so thread_ may call it instead. Sequentially consistent.
   std::atomic<bool> stopped_{false};
   std::thread thread_;

@@ -197,6 +197,9 @@ class ServingNode final : public Node {
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
   Result<void> stop_and_keep_sockets(std::vector<ClientSockets>& kept);
+  void save_final_state(std::uint64_t durable_index);
+  void save_snapshot(std::uint64_t durable_index);
+  Result<void> keep_objects();
   bool must_save_state() const;
   void save_raft_entries();
   bool poll_drain();
@@ -283,8 +286,8 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 }
 
 AdminHandlers ServingNode::admin_handlers() const {
-  AdminHandlers all =
-      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, endpoints_});
+  AdminHandlers all = make_admin_handlers(
+      {env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, endpoints_});
   all.principal = [this](const std::string& issuer, const std::string& subject) {
     return access_->principal_of(issuer, subject, state_->genesis().hash_secret);
   };
@@ -489,7 +492,7 @@ Result<void> ServingNode::stop() {
   if (!started_) return {};
   started_ = false;
   files_ ? stop_threads() : close_journal();
-  bundles_.reset();
+  if (bundles_) bundles_->stop();
   upgrades_->stop();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
@@ -500,13 +503,38 @@ Result<void> ServingNode::stop() {
   if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
-  if (recorded && must_save_state()) {
-    if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
-      log(LogLevel::warning, "node", "cannot save the state for the next start or `upgrade --data`: {}",
-          saved.error().message);
-    if (env_.is_member()) save_raft_entries();
-  }
+  if (recorded && !is_switching_) save_final_state(durable_index);
+  bundles_.reset();
   return recorded;
+}
+
+/// The snapshot comes first, because the save() of a hosted object may crash.
+void ServingNode::save_final_state(std::uint64_t durable_index) {
+  if (state_->is_log_only()) return;
+  if (must_save_state()) save_snapshot(durable_index);
+  if (!env_.application.has_hosted_objects()) return;
+
+  if (const auto kept = keep_objects(); !kept)
+    log(LogLevel::warning, "node", "cannot keep the hosted objects, so the next start checks them as after a kill: {}",
+        kept.error().message);
+  // A destructor may wait for a lock that interrupted code holds.
+  if (!config_.is_simulated) state_->execution().free_hosted_objects();
+}
+
+Result<void> ServingNode::keep_objects() {
+  LOCKSTEP_TRY(state_->keep_final_objects());
+  std::optional<cluster::Fence> fence = log_->replicator().fence();
+  if (!fence || fence->has_lost_state()) return {};
+
+  fence->has_objects = true;
+  return cluster::append_marker(env_.disk(), config_.data, cluster::fence_line(*fence));
+}
+
+void ServingNode::save_snapshot(std::uint64_t durable_index) {
+  if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
+    log(LogLevel::warning, "node", "cannot save the state for the next start or `upgrade --data`: {}",
+        saved.error().message);
+  if (env_.is_member()) save_raft_entries();
 }
 
 void ServingNode::save_raft_entries() {
@@ -517,7 +545,6 @@ void ServingNode::save_raft_entries() {
 
 /// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.
 bool ServingNode::must_save_state() const {
-  if (state_->is_log_only() || is_switching_) return false;
   if (const auto& fence = log_->replicator().fence()) return log_->replicator().served().last > fence->equal_batch;
   return config_.snapshot_on_shutdown && !wants_reopening();
 }

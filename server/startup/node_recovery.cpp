@@ -23,6 +23,7 @@
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/storage/kept_objects.hpp"
 #include "server/startup/unfence.hpp"
 
 namespace lockstep {
@@ -379,6 +380,14 @@ Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, c
                                .expected_loads = std::move(loads)});
 }
 
+/// Fails unless this build rebuilds the hosted objects that the previous one had in `state`.
+Result<void> check_objects(const NodeEnvironment& env, Execution& execution, const Checkpoint& state) {
+  const std::string difference = restore_objects(env.disk(), env.config.data, execution, state);
+  if (!difference.empty()) return fail(ErrorCode::diverged, difference);
+  execution.rebuild_hosted_objects();
+  return execution.check_rebuilds();
+}
+
 struct TrialResult {
   std::uint64_t verified_index = 0;       ///< Last batch whose hashes were compared.
   std::uint64_t unverified_handlers = 0;  ///< Handler calls after that batch, which no hash covers.
@@ -404,13 +413,12 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
 
   const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan));
   // The replay would miss the unsaved changes of the objects that no later handler uses.
-  execution->rebuild_hosted_objects();
-  LOCKSTEP_TRY(execution->check_rebuilds());
+  if (has_objects) LOCKSTEP_TRY(check_objects(env, *execution, checkpoint_of(plan.start.snapshot->header())));
   if (!has_batches) return TrialResult{settings.from.index};
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
-  LOCKSTEP_TRY(execution->check_rebuilds());
+  LOCKSTEP_TRY(check_objects(env, *execution, run.final_state));
   if (tail_index == 0 || run.activation) return TrialResult{run.end.index, 0, run.handlers};
   settings.from = run.end;
   settings.last_index = tail_index;

@@ -18,6 +18,7 @@
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/executor/actor_metrics.hpp"
+#include "runtime/storage/kept_objects.hpp"
 
 namespace lockstep {
 namespace {
@@ -99,6 +100,8 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (halted_before_) return {};
   make_snapshots(plan, env_.clock.steady_ns() - began_ns);
   if (plan.needs_snapshot) execution_->snapshots()->require_snapshot(plan.start.position.index);
+  // Until all members have saved the objects, only this process and the file of the kept ones can rebuild them.
+  if (uses_kept_objects_) snapshots_->request_snapshot(/*saves_objects=*/true);
   if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
     log(LogLevel::info, "node", "the history has a break: {}", last.text());
   return open_actor_log();
@@ -389,6 +392,31 @@ Result<void> StateMachine::check_rebuilds(std::uint64_t batch) {
   return equal;
 }
 
+void StateMachine::rebuild_objects(const ReplayPlan& plan, const Checkpoint& state) {
+  if (const std::string difference = restore_objects(env_.disk(), config_.data, *execution_, state);
+      !difference.empty()) {
+    uses_kept_objects_ = true;
+    log(LogLevel::error, "node",
+        "{0}: {1}. Continuing from the save that the node made when it stopped. A crash could change results, so find "
+        "the cause with `{2} replay verify --checked --data {0}`, and upgrade to its fix",
+        config_.data, difference, program_invocation_name);
+  }
+  // The pause of an upgrade includes the constructions, so that no unreported stall follows it.
+  plan.needs_snapshot ? execution_->load_hosted_objects() : execution_->rebuild_hosted_objects();
+}
+
+/// Returns the batches at which a replay up to `last_index` stops for a comparison that no checkpoint makes.
+Result<std::set<std::uint64_t>> StateMachine::replay_stops(std::uint64_t last_index, bool ends_between_checkpoints) {
+  std::set<std::uint64_t> stops{last_index};
+  if (ends_between_checkpoints) stops.insert(std::min(hash_log_->last_index(), last_index));
+  if (!env_.application.has_hosted_objects()) return stops;
+
+  const auto kept = LOCKSTEP_TRY(list_kept_objects(env_.disk(), config_.data));
+  for (const std::uint64_t batch : kept)
+    if (start_index_ <= batch && batch < last_index) stops.insert(batch);
+  return stops;
+}
+
 Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   const ReplayStart& start = plan.start;
   Disk& disk = env_.disk();
@@ -427,7 +455,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
     options.last_index = index;
     ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution_, env_.clock, options));
     options.from = run.end;
-    if (!halted_before_) execution_->rebuild_hosted_objects();
+    if (!halted_before_) rebuild_objects(plan, run.final_state);
     LOCKSTEP_TRY(check_rebuilds(UINT64_MAX));
     if (run.end.index != 0 && !halted_before_)
       LOCKSTEP_TRY(fence_if_diverged(run.final_state, roots.compare_end(run.final_state)));
@@ -435,13 +463,16 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
       LOCKSTEP_TRY(fence_if_diverged(run.final_state, check_old_root(*run.activation, run.final_state.root)));
     return run;
   };
-  const std::uint64_t last_index = options.last_index;
-  if (!ends_between_checkpoints || hash_log_->last_index() >= last_index) return run_through(last_index);
-  ReplayResult hashed = LOCKSTEP_TRY(run_through(hash_log_->last_index()));
-  if (hashed.activation) return hashed;
-  ReplayResult rest = LOCKSTEP_TRY(run_through(last_index));
-  rest.record_bytes += hashed.record_bytes;
-  return rest;
+
+  const auto stops = LOCKSTEP_TRY(replay_stops(options.last_index, ends_between_checkpoints));
+  ReplayResult run;
+  for (const std::uint64_t stop : stops) {
+    const std::uint64_t earlier_bytes = run.record_bytes;
+    run = LOCKSTEP_TRY(run_through(stop));
+    run.record_bytes += earlier_bytes;
+    if (run.activation || run.end.index == plan.journal_end.index) break;
+  }
+  return run;
 }
 
 /// Returns the newest snapshot after the start of `plan` that holds a state which the hash log records.
@@ -623,19 +654,39 @@ Result<void> StateMachine::save_state(const Checkpoint& hashes) {
   return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application);
 }
 
-Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
+/// Returns the hashes after the last committed batch, if that batch is executed and durable.
+std::optional<Checkpoint> StateMachine::final_state(std::uint64_t durable_index) {
   BatchPool& pool = execution_->pool();
   const std::uint64_t last = pool.committed().read();
-  if (last > durable_index || (last != replayed_.end.index && pool.header(last).index != last)) return {};
+  if (last == 0 || last > durable_index || pool.executed_by_all() != last) return std::nullopt;
+  if (last == replayed_.end.index) return replayed_.final_state;
+  if (pool.header(last).index != last) return std::nullopt;
+  return execution_->end(pool.header(last));
+}
+
+Result<void> StateMachine::keep_final_objects() {
+  if (execution_->rebuild_difference() != nullptr) return {};
+  if (std::ranges::any_of(recent_skips(), &Skip::is_of_saves))
+    return fail(ErrorCode::incomplete, "a save has crashed this build");
+  const auto hashes = final_state(UINT64_MAX);
+  return hashes ? keep_objects(env_.disk(), config_.data, *execution_, *hashes) : Result<void>();
+}
+
+Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
+  const auto hashes = final_state(durable_index);
+  if (!hashes) return {};
+  const std::uint64_t last = hashes->batch;
   const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
-  if (last == 0 || pool.executed_by_all() != last || std::ranges::find(saved, last) != saved.end()) return {};
-  LOCKSTEP_TRY(save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last))));
+  if (std::ranges::find(saved, last) != saved.end()) return {};
+  LOCKSTEP_TRY(save_state(*hashes));
+
   // No start would choose an earlier snapshot that the hard state does not list, so such files must not accumulate.
   const HardState state = LOCKSTEP_TRY(load_hard_state(env_.disk(), config_.data));
   for (const std::uint64_t index : saved)
     if (index > state.snapshot_index && index < last && state.activation_index <= state.snapshot_index)
       LOCKSTEP_TRY(env_.disk().remove(config_.data + "/" + snapshot_name(index)));
-  return {};
+  if (!env_.application.has_hosted_objects()) return {};
+  return remove_kept_objects(env_.disk(), config_.data, state.snapshot_index + 1, last);
 }
 
 void StateMachine::remove_unused_snapshots() {

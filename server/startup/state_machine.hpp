@@ -13,6 +13,7 @@
 #include <memory>
 #include <mutex>
 #include <optional>
+#include <set>
 #include <tuple>
 
 #include "journal/format/hard_state.hpp"
@@ -75,6 +76,8 @@ class StateMachine {
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
   [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index, bool has_diverged = false);
+  /// See runtime/storage/kept_objects.hpp. Call after record_final_hashes().
+  [[nodiscard]] Result<void> keep_final_objects();
   /// Writes a snapshot of the last executed batch, unless it follows `durable_index`. `upgrade --data` migrates that
   /// snapshot, and the same build starts from it. Call after record_final_hashes(). The hard state does not list this
   /// snapshot yet, so another build still replays and verifies the journal.
@@ -151,6 +154,9 @@ class StateMachine {
   Result<void> open_hash_log(std::uint64_t last_index);
   void note_recorded(const HashLogContent& recorded);
   Result<ReplayResult> replay(const ReplayPlan& plan);
+  Result<std::set<std::uint64_t>> replay_stops(std::uint64_t last_index, bool ends_between_checkpoints);
+  void rebuild_objects(const ReplayPlan& plan, const Checkpoint& state);
+  std::optional<Checkpoint> final_state(std::uint64_t durable_index);
   Result<void> check_rebuilds(std::uint64_t batch);
   Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
   Result<std::optional<ReplayStart>> find_snapshot_after_mismatch(const ReplayPlan& plan);
@@ -177,6 +183,7 @@ class StateMachine {
   Skip skip_proposal_;  // Valid if this node asks its peers to skip that crash.
   Skips skips_;
   bool leaves_memory_to_exec_ = false;
+  bool uses_kept_objects_ = false;  // In place of rebuilt ones that differ.
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

@@ -197,8 +197,7 @@ Result<Unfenced> unfence_standalone(Disk& disk, const std::string& path, Directo
   const bool ends_in_upgrade = LOCKSTEP_TRY(read_activation(disk, path, whole.last().batch)).has_value();
   std::uint64_t last_batch = whole.last().batch - (ends_in_upgrade ? 1 : 0);
   if (crash.invocation.id.batch > whole.last_hashed_batch()) last_batch = crash.invocation.id.batch - 1;
-  LOCKSTEP_TRY(replayer->run_through(last_batch));
-  replayer->execution().rebuild_hosted_objects();
+  LOCKSTEP_TRY(replayer->recover_through(last_batch));
   LOCKSTEP_TRY(replayer->verify_here());
   if (!replayer->has_diverged()) return Unfenced{};
   Unfenced unfenced;

@@ -7,8 +7,11 @@
 #include <utility>
 
 #include "base/text.hpp"
+#include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "replay/core/releases.hpp"
 #include "runtime/execution/execution.hpp"
+#include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -109,6 +112,23 @@ std::uint64_t switch_ms(std::span<const SnapshotArena> arenas, const Application
          (config.cluster_node != 0 ? 2 * config.election_ms : 0);
 }
 
+/// Measures how long the new release takes to construct its hosted objects when it starts.
+std::uint64_t construction_ms(const MemorySnapshot::View& view, const Application& application, Clock& clock) {
+  std::int64_t total_ns = 0;
+  for (const SnapshotArena& arena : view.arenas) {
+    const ActorType* const type = application.actor(arena.actor_type);
+    if (type == nullptr || arena.image_bytes == 0) continue;
+    for (const detail::HostedField& field : type->hosted) {
+      if (field.type->log_in(&view.image(arena)[field.arena_offset()]).version == 0) continue;
+      detail::LiveObject live(*field.type, field.arena_offset());
+      const std::int64_t began_ns = clock.steady_ns();
+      static_cast<void>(live.load(view.image(arena)));  // The migration has reported any failure.
+      total_ns += clock.steady_ns() - began_ns;
+    }
+  }
+  return static_cast<std::uint64_t>(total_ns / 1'000'000);
+}
+
 /// Migrates the copy of the state. Before the pause, also reports how long a pause with the same work would take.
 Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig config, Disk& disk, Clock& clock,
                                     const MigrationTask& task) {
@@ -130,6 +150,11 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
   std::uint64_t pause_ms = copied_bytes / copied_bytes_per_ms + switch_ms(view.arenas, application, config);
   LOCKSTEP_TRY(load_tables_of(std::move(view), application, config, record.to));
   pause_ms += static_cast<std::uint64_t>(clock.steady_ns() - began_ns) / 1'000'000;
+  if (application.has_hosted_objects()) {
+    HandlerEnvironment environment(record.to.hash_secret);
+    environment.enter_thread();
+    pause_ms += construction_ms(LOCKSTEP_TRY(task.state->view()), application, clock);
+  }
   return UpgradeMessage{{.step = UpgradeStep::rehearsed, .pause_ms = static_cast<std::uint32_t>(pause_ms)}, record};
 }
 

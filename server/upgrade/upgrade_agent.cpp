@@ -46,11 +46,10 @@ Result<bool> is_running_executable(const std::string& directory, const Genesis& 
                           running.release, installed->path(), running.release + 1, number));
 }
 
-/// Returns how long the latest save of all hosted objects took. The pause of an upgrade begins with another one.
-std::uint32_t longest_save_ms(Execution& execution) {
+std::uint32_t longest_of_executors(Execution& execution, Counter ActorMetrics::* duration_ms) {
   std::uint64_t longest = 0;
   for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    longest = std::max(longest, execution.host(i).metrics().save_all_ms.value());
+    longest = std::max(longest, (execution.host(i).metrics().*duration_ms).value());
   return static_cast<std::uint32_t>(longest);
 }
 
@@ -191,7 +190,9 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
   // Two processes have migrated this snapshot. That finds a nondeterministic hook even on a standalone node.
   if (checked_root) LOCKSTEP_TRY(require_same_migration(*checked_root, result.record.new_root));
   LOCKSTEP_TRY(copy_->keep_result());
-  if (!env_.config.is_simulated) result.header.pause_ms += longest_save_ms(state_.execution());
+  // The pause begins with another save of all hosted objects.
+  if (!env_.config.is_simulated)
+    result.header.pause_ms += longest_of_executors(state_.execution(), &ActorMetrics::save_all_ms);
   result.record.new_root = {};  // The members have snapshots of different batches, so their hashes would differ.
   return result;
 }
@@ -287,6 +288,8 @@ Result<std::uint32_t> UpgradeAgent::request(UpgradeRequest wanted) {
   if (is_coordinating_.exchange(true, std::memory_order_relaxed))
     return fail(ErrorCode::busy, "another upgrade is in progress; wait until it ends");
   status_.progress = {.attempt = wanted.attempt, .phase = UpgradePhase::rehearsing};
+  status_.save_ms.clear();
+  batch_before_trial_ = state_.execution().pool().executed_by_all();
   requested_ = std::move(wanted);
   is_cancelled_ = false;
   env_.reactor().wake();
@@ -300,7 +303,10 @@ void UpgradeAgent::cancel() {
 
 UpgradeStatus UpgradeAgent::status() const {
   const std::lock_guard guard(mutex_);
-  return status_;
+  UpgradeStatus status = status_;
+  if (env_.application.has_hosted_objects())
+    status.expected_save_ms = longest_of_executors(state_.execution(), &ActorMetrics::longest_save_ms);
+  return status;
 }
 
 bool UpgradeAgent::is_active() const {
@@ -338,6 +344,7 @@ bool UpgradeAgent::coordinate() {
   if (requested_) coordinator_.emplace(group_, sequencer_, *std::exchange(requested_, std::nullopt), now_ns_);
   if (!coordinator_) return false;
   if (is_cancelled_) coordinator_->abandon("the operator interrupted the command or stopped the leader");
+  if (!sequencer_.is_frozen()) measure_saves();
   const bool worked = coordinator_->poll(now_ns_);
   if (worked) status_.progress = coordinator_->progress();
   if (coordinator_->has_ended()) coordinator_.reset();
@@ -390,6 +397,17 @@ bool UpgradeAgent::watch_activation() {
       switch_.activation.position.index);
   wants_switch_.store(true, std::memory_order_release);
   return true;
+}
+
+/// The caller must hold mutex_.
+void UpgradeAgent::measure_saves() {
+  Execution& execution = state_.execution();
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const ActorMetrics& metrics = execution.host(i).metrics();
+    const std::uint64_t batch = metrics.save_all_batch.value();
+    if (batch > batch_before_trial_)
+      status_.save_ms[batch] = std::max(status_.save_ms[batch], metrics.save_all_ms.value());
+  }
 }
 
 /// Records how long the upgrade paused writes. The pause ends when the new release has executed its first

@@ -9,6 +9,7 @@
 #include <atomic>
 #include <cstdint>
 #include <future>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -38,6 +39,10 @@ struct UpgradeStatus {
   UpgradeProgress progress = {};  ///< The last upgrade attempt that this process led.
   /// How long writes were paused, if this node led the upgrade to the running release.
   std::optional<std::uint64_t> pause_ms = {};
+  /// How long a save of the hosted objects is likely to stall requests. Empty if the application has none.
+  std::optional<std::uint64_t> expected_save_ms = {};
+  /// How long each of those saves took in the trial of that attempt, by batch.
+  std::map<std::uint64_t, std::uint64_t> save_ms = {};
 };
 
 class UpgradeAgent final : public Agent {
@@ -82,6 +87,7 @@ class UpgradeAgent final : public Agent {
   bool migrate();
   void discard_migration();
   bool watch_activation();
+  void measure_saves();
   void measure_pause();
 
   const NodeEnvironment& env_;
@@ -107,9 +113,10 @@ class UpgradeAgent final : public Agent {
 
   std::atomic<bool> may_proceed_{false};  // Relaxed: it publishes no data.
 
-  mutable std::mutex mutex_;  // Guards the three fields below.
+  mutable std::mutex mutex_;  // Guards the four fields below.
   std::optional<UpgradeRequest> requested_;
   bool is_cancelled_ = false;
+  std::uint64_t batch_before_trial_ = 0;
   UpgradeStatus status_;
   std::atomic<bool> is_coordinating_{false};  // Relaxed: it changes only under the mutex.
 };

@@ -665,6 +665,9 @@ class Run final : Simulation::Listener {
     if (fault == no_room_to_save && is_short_of_memory()) return;
     if (fault == failed_save || fault == no_room_to_save)
       return report(transcript_, {"failed_save", "a hosted object cannot be saved", text});
+    if (fault == lossy_save) return report(transcript_, {"failed_save", "a save changes a hosted object", text});
+    if (fault == wrong_undo)
+      return report(transcript_, {"nondeterminism", "undo() does not restore a hosted object", text});
     if (fault == other_rebuild)
       return report(transcript_, {"nondeterminism", "a rebuild changes a hosted object", text});
     if (fault != invariant)

@@ -107,8 +107,9 @@ class Rollout {
   }
   /// Returns true if the upgrade to release `number` has reached `step`, or if the attempt has ended.
   bool has_reached(Step step, std::uint32_t number) {
-    const auto [progress, pause_ms] = agent().status();
-    if (members.release_of(leader) == number) return step != Step::serving || pause_ms;
+    const UpgradeStatus status = agent().status();
+    const UpgradeProgress& progress = status.progress;
+    if (members.release_of(leader) == number) return step != Step::serving || status.pause_ms;
     switch (progress.phase) {
       case UpgradePhase::rehearsing:
         if (copies_[leader] > 1) return step <= Step::caught_up;

@@ -693,7 +693,9 @@ void print_first_difference(const Application& application, const Bisection& fou
   if (found.values_at_batch != 0 && !found.differences.empty())
     fmt::print("\nValues at the end of batch {}:\n", found.values_at_batch);
   for (const ValueDifference& value : found.differences) {
-    fmt::print("\n  {}\n    A: {}\n    B: {}\n", value.name, value.values[0], value.values[1]);
+    const std::string when = value.at_batch == 0 ? "" : fmt::format(", at the end of batch {}", value.at_batch);
+    fmt::print("\n  {}{}\n    A: {}\n    B: {}\n", value.name, when, value.values[0], value.values[1]);
+    if (value.writer.is_valid()) fmt::print("    last changed in invocation {}\n", value.writer.text());
     for (const SourceFrame& frame : value.stores) print_store(frame);
   }
 }

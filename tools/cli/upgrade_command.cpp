@@ -140,6 +140,8 @@ class OnlineUpgrade {
   Result<void> start();
   Result<void> await_decision();
   void show_progress(const WatchedNode& leader);
+  void predict_saves();
+  void report_saves();
   Result<void> await_members();
   Result<void> refresh();
   Result<void> abandoned(const std::string& reason, bool by_election);
@@ -164,6 +166,7 @@ class OnlineUpgrade {
   std::uint32_t from_ = 0;
   std::uint32_t to_ = options_.release;  // The data's next number. In a rollback, it differs from that of the file.
   std::uint64_t term_ = 0;
+  std::vector<std::uint64_t> save_ms_;  // Of the saves of hosted objects in the trial.
   bool was_interrupted_ = false;
   bool lost_leadership_ = false;
   nlohmann::json result_{{"schema", "lockstep.upgrade-online/1"}, {"outcome", "rejected"}};
@@ -201,7 +204,10 @@ Result<void> OnlineUpgrade::upgrade() {
   }
   say(fmt::format("running a trial migration from release {} to {}{} on a new snapshot", from_, to_,
                   executable_note()));
-  LOCKSTEP_TRY(await_decision());
+  predict_saves();
+  const Result<void> decided = await_decision();
+  report_saves();
+  LOCKSTEP_TRY(decided);
   result_["outcome"] = is_dry_run_ ? "rehearsed" : "upgraded";
   if (!is_dry_run_) return await_members();
   say(fmt::format("dry run: release {} is still running", from_));
@@ -257,6 +263,7 @@ Result<void> OnlineUpgrade::await_decision() {
     LOCKSTEP_TRY(refresh());
     const bool is_known = leader_->upgrade().attempt == attempt_;
     if (is_known) {
+      save_ms_ = leader_->upgrade().save_ms;
       show_progress(*leader_);
       term_ = std::max(term_, leader_->upgrade().term);
       const auto phase = leader_->upgrade().phase;
@@ -272,6 +279,22 @@ Result<void> OnlineUpgrade::await_decision() {
         return abandoned("the leader changed or restarted; run the command again", is_known);
     }
   }
+}
+
+void OnlineUpgrade::predict_saves() {
+  const auto expected_ms = leader_->upgrade().expected_save_ms;
+  if (!expected_ms) return;
+  result_["expected_save_ms"] = *expected_ms;
+  say(fmt::format("each snapshot of the trial first saves the hosted objects, which stalls requests; {}",
+                  *expected_ms == 0 ? "the leader has not measured a slow save yet"
+                                    : fmt::format("expected stall: {} ms", *expected_ms)));
+}
+
+void OnlineUpgrade::report_saves() {
+  if (save_ms_.empty()) return;
+  result_["save_ms"] = save_ms_;
+  say(fmt::format("the trial has stalled requests for {} of the hosted objects: {}", pluralize(save_ms_.size(), "save"),
+                  join(save_ms_, ", ", [](std::uint64_t ms) { return fmt::format("{} ms", ms); })));
 }
 
 void OnlineUpgrade::show_progress(const WatchedNode& leader) {

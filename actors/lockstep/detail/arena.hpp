@@ -198,6 +198,10 @@ class Arena {
   /// Returns ArenaMemory::index.
   [[nodiscard]] std::uint32_t index() const { return index_; }
   [[nodiscard]] ArenaOwner& owner() const { return *owner_; }
+  /// Returns the owner's hosted objects. Returns null if there are none, or before the first attach().
+  [[nodiscard]] detail::LiveObjects* live_objects() const { return owner_ == nullptr ? nullptr : owner_->objects; }
+  /// Returns true inside a QueryStep.
+  [[nodiscard]] bool is_in_query() const { return mode_ == Mode::query; }
   /// Returns the value of ArenaMemory::sum.
   [[nodiscard]] HashSum sum() const { return *sum_; }
   /// Tells this handle that ArenaMemory::sum has moved. May be called during a step.

@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::string_view fenced_at = "fenced at batch ";
 constexpr std::string_view undecided_at = "undecided at batch ";  // Only version 0.4.0 and earlier write this.
-constexpr std::array<std::string_view, 5> cause_names{"majority", "leader", "undecided", "replay", "rebuild"};
+constexpr std::array<std::string_view, 6> cause_names{"majority", "leader", "undecided", "replay", "rebuild", "choice"};
 constexpr std::array<std::string_view, 4> next_names{"wait", "fetch", "load", "resume"};
 constexpr std::uint64_t last_lines_bytes = 64U << 10U;
 
@@ -57,6 +57,7 @@ std::optional<Fence> parse_fence(std::string_view line) {
   fence.cause = parse_name(cause_names, field(line, "cause "), fence.expected ? Cause::majority : Cause::replay);
   fence.equal_batch = number("equal up to ");
   fence.next = parse_name(next_names, field(line, "next "), Fence::Next::wait);
+  fence.has_objects = line.contains("; objects kept");
   fence.fetched_batch = number("fetched ");
   fence.confirmed_break = {number("break after batch "), number("after record "), number("through batch ")};
   return fence;
@@ -96,6 +97,8 @@ std::string Fence::text() const {
       return fmt::format("diverged at batch {}, where no majority of members agreed on the state", batch);
     case Cause::rebuild:
       return fmt::format("diverged when it rebuilt a hosted object at batch {}", batch);
+    case Cause::choice:
+      return fmt::format("diverged at batch {} from the state that an operator chose", batch);
     case Cause::replay:
       break;
   }
@@ -108,6 +111,7 @@ std::string fence_line(const Fence& fence) {
   if (const auto& expected = fence.expected)
     line += fmt::format("; expected seq {}, time {}, root {}, effects {}, chain {}", expected->seq, expected->time_ns,
                         expected->root.hex(), expected->effects.hex(), expected->chain.hex());
+  if (fence.has_objects) line += "; objects kept";
   if (fence.fetched_batch != 0) line += fmt::format("; fetched {}", fence.fetched_batch);
   if (const HistoryBreak& confirmed = fence.confirmed_break; confirmed.exists())
     line += fmt::format("; break after batch {}, after record {}, through batch {}", confirmed.equal_batch,
@@ -147,6 +151,16 @@ Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory
                             directory, removal_name));
   const std::string lines = LOCKSTEP_TRY(read_last_lines(disk, directory));
   return last_fence_in(lines);
+}
+
+std::uint64_t last_resumed_batch(Disk& disk, const std::string& directory) {
+  std::uint64_t batch = 0;
+  for (const std::string& name : disk.list(directory).value_or(std::vector<std::string>())) {
+    if (!name.starts_with(std::string(fence_marker_name) + "-")) continue;
+    const std::optional<Fence> ended = read_fence(disk, directory + "/" + name).value_or(std::nullopt);
+    if (ended && ended->next == Fence::Next::resume) batch = std::max(batch, ended->batch);
+  }
+  return batch;
 }
 
 Result<std::string> read_differing_rebuild(Disk& disk, const std::string& directory) {

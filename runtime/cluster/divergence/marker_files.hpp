@@ -33,6 +33,7 @@ struct Fence {
     undecided,  ///< Those of some peers, and no state has a majority.
     replay,     ///< Its own hash log. The state that the member had is lost.
     rebuild,    ///< The checksums that a hosted object had before its rebuild. That object is lost.
+    choice,     ///< Those of the state that an operator has chosen.
   };
   enum class Next : std::uint8_t {
     wait,    ///< For an operator.
@@ -48,6 +49,7 @@ struct Fence {
   Next next = Next::wait;
   std::uint64_t fetched_batch = 0;    ///< For Next::load.
   HistoryBreak confirmed_break = {};  ///< For Next::resume.
+  bool has_objects = false;           ///< The member has kept its hosted objects.
 
   [[nodiscard]] bool has_lost_state() const { return cause == Cause::replay || cause == Cause::rebuild; }
   /// Returns a text such as "diverged from the majority at batch 64". Its subject is the member.
@@ -75,6 +77,10 @@ inline constexpr const char* unfence_advice =
 /// Returns the recorded divergence, if any. A partly written line is ignored, because the member will detect the
 /// divergence again. Fails with `incompatible` if the member was removed from the cluster.
 [[nodiscard]] Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory);
+
+/// Returns the batch of the newest archived fence that has ended with Fence::Next::resume. Returns 0 if none is
+/// readable.
+[[nodiscard]] std::uint64_t last_resumed_batch(Disk& disk, const std::string& directory);
 
 /// Returns the report of the rebuild of a hosted object that has fenced the member, or "".
 [[nodiscard]] Result<std::string> read_differing_rebuild(Disk& disk, const std::string& directory);

@@ -141,3 +141,33 @@ def test_example_checks_requests_and_publishes_events():
         assert [next(feed).body for _ in range(3)] == [fill, {"id": "2"}, {"id": "1"}]
     node.stop()
     run(venue, "replay", "check", "--data", "data")
+
+
+def test_example_settles_an_order_that_sweeps_ten_thousand_others():
+    """The first sweep is one share too large, so undo() restores all orders. The node is killed during the second."""
+    count = 10_000
+    node = serve(venue, "data", "--http", "127.0.0.1:0", settings={"node.durability": "write"})
+    with Client("http://" + node.addresses["http"], timeout=timeout_s) as client:
+        for id in range(1, count + 1):
+            order = {"id": id, "account": f"m{id % 2000}", "sell": True, "price": 100 + id % 2, "quantity": 1}
+            client.request("venue.Book", 1, "venue.Add", order)
+        client.request("venue.Book", 1, "venue.Close", {})
+        sweep = {"id": count + 1, "account": "taker", "price": 101, "fill_or_kill": True}
+        with pytest.raises(RequestFailed, match="refused"):
+            client.request("venue.Book", 1, "venue.Add", sweep | {"quantity": count + 1})
+        assert client.query("venue.Book", 1, "venue.Top").body["orders"] == str(count)
+        assert node.metrics()['lockstep_hosted_rebuilds_total{type="venue.Book"}'] == 0
+        client.request("venue.Book", 1, "venue.Add", sweep | {"quantity": count})
+        node.kill()
+
+    node = serve(venue, "data", "--http", "127.0.0.1:0")
+    with Client("http://" + node.addresses["http"], timeout=timeout_s) as client:
+
+        def position(account):
+            body = client.query("venue.Account", account, "venue.Look").body
+            return int(body["shares"]), int(body["cash"])
+
+        node.wait("all fills are settled", lambda: position("taker") == (count, -1_005_000))
+        assert [position(f"m{i}") for i in range(2000)] == [(-5, 500), (-5, 505)] * 1000
+    node.stop()
+    run(venue, "replay", "verify", "--checked", "--data", "data")

@@ -12,7 +12,7 @@ from lockstep import Client, RequestFailed
 from cards_cluster import start, wait_bundle
 from node import run, timeout_s
 from programs import hosted, lockstep, root, venue
-from support import fails, journal_records, run_json, send_request, serve
+from support import fails, journal_records, run_json, send_request, serve, wait_idle_checkpoint
 
 program = hosted[0]
 x86_only = pytest.mark.skipif(platform.machine() != "x86_64", reason="lint, source lines and the matrix need x86-64")
@@ -114,6 +114,18 @@ def test_explore_finds_a_save_that_fails():
     assert "cannot save a pair" in found["hosted_object"]["what"]
 
 
+def test_explore_and_checked_replay_find_a_save_that_loses_data():
+    os.environ["HOSTED_FAULT"] = "lost_turnover"
+    failure = explore()["failure"]
+    assert (failure["title"], failure["reproduced"]) == ("a save changes a hosted object", True), failure
+    record_mixed_flow()
+    fails(1, ["loses data in a save", "engine.turnover"], program, "replay", "verify", "--checked", "--data", "data")
+
+
+def test_explore_verifies_the_exact_save_and_the_undo_of_the_example():
+    run(venue, "explore", "--seed", "1", "--runs", "500")
+
+
 def test_explore_finds_a_constructor_that_breaks_an_invariant():
     os.environ["HOSTED_FAULT"] = "loads_wrong_level"
     failure = explore()["failure"]
@@ -168,13 +180,16 @@ def test_lint_reaches_each_function_of_the_hosted_class():
     assert "hosted.Book on venue.CancelAll" in next(f["handlers"] for f in findings if f["rule"] == "address-order")
 
 
-def bisect(new_cluster, fault, requests):
+def bisect(new_cluster, fault, requests, saves=False):
     """Only the third member has the fault."""
     os.environ["LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS"] = "1000"
     cluster = new_cluster(program, start=False)
     leader = start(cluster, [{}, {}, {"HOSTED_FAULT": fault}])
     for message, fields in requests:
         send_request(leader, "hosted.Book/1", message, fields)
+    if saves:
+        wait_idle_checkpoint(leader)
+        run(lockstep, "snapshot", "take", "--save-objects", leader.addresses["admin"])
     bundles = [wait_bundle(cluster, i) for i in (0, 2)]
     cluster.end()
     seqs = [each["seq"] for each in journal_records(lockstep, bundles[0], "--type", "venue.Add")]
@@ -184,16 +199,25 @@ def bisect(new_cluster, fault, requests):
 def test_bisect_names_the_first_change_that_differs_between_two_saves(new_cluster):
     requests = [add(id, sell=id in (20, 22), quantity=2 if id in (20, 22) else 5) for id in range(1, 35)]
     report, seqs = bisect(new_cluster, "newest_first", requests)
-    [change] = report["differences"]
+    change = report["differences"][0]
     assert report["cause"] == "handler" and report["invocation"]["seq"] == seqs[19], report
     assert (change["kind"], change["name"]) == ("change", "change of hosted.Book/1.engine")
     assert change["a"] != change["b"] and all(change[side].startswith('venue.Add {"id": 20') for side in "ab")
 
 
+@x86_only
 def test_bisect_names_the_saved_field_that_the_checksum_misses(new_cluster):
     requests = [add(id, sell=id == 20) for id in range(1, 35)]
     report, seqs = bisect(new_cluster, "double_volume", requests)
     values = [(each["name"], each["a"], each["b"]) for each in report["differences"]]
     assert values == [("hosted.Book/1.engine.turnover.volume", "5", "10")], report
     assert report["cause"] == "handler" and report["invocation"]["seq"] == seqs[31], report
+    assert "book.hpp" in report["differences"][0]["stores"][0]["file"], report
     assert ["checksum()" in each for each in report["undetermined"]] == [True], report
+
+
+def test_bisect_names_the_field_that_first_differs_in_the_save_of_an_operator(new_cluster):
+    report, _ = bisect(new_cluster, "double_volume", [add(1), add(2, sell=True)], saves=True)
+    [value] = report["differences"]
+    assert (value["name"], value["a"], value["b"]) == ("hosted.Book/1.engine.turnover.volume", "5", "10"), report
+    assert "writer" in value, report

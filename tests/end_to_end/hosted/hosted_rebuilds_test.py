@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, run
+from node import Process, capture, run
 from programs import hosted, lockstep
 from support import fails, journal_records, run_json, serve, serve_fails
 
@@ -32,6 +32,10 @@ def ask(node, message, key=1, **fields):
 
 def undo_a_change(node, key=1):
     run(*command(node, "Grow", key, kib=1, refuses=True), status=None)
+
+
+def scan(node, key, how):
+    return node.client_command("query", "hosted.Cache/1", "hosted.Scan", json.dumps({"key": key, "how": how}))
 
 
 def counter(node, name):
@@ -57,11 +61,45 @@ def test_a_rebuild_is_counted_and_has_no_time_limit():
             undo_a_change(node)
             assert ask(node, "SumSizes", key, other=1) == 10
         undo_a_change(node)
+        for ban in re.findall(r"lockstep unban ([\d.]+)", json.dumps(node.status())):
+            run(lockstep, "unban", ban, "--admin", node.addresses["admin"])
         assert ask(node, "Grow", kib=1) == 6
         assert counter(node, "rebuilds") == 5 and counter(node, "loads") == 0
         node.stop()
         warnings = re.findall(r"hosted.Cache/1.memory .* hosted.Grow \(rebuild (\d).*before you call", node.log_text())
         assert warnings == ["1", "2", "4"] and "slow handler" not in node.log_text()
+
+
+def test_a_client_that_keeps_causing_slow_rebuilds_is_banned():
+    os.environ["HOSTED_FAULT"] = "slow_rebuild"
+    with serve(program, "data") as node:
+        ask(node, "Grow", kib=5)
+        for _ in range(30):
+            if "banned" in capture(*command(node, "Grow", kib=1, refuses=True), status=None).stderr:
+                break
+        node.wait_log("keeps causing rebuilds")
+        assert ask(node, "GetSize") == 5
+
+
+@pytest.mark.parametrize("how", ["Loop", "Throw", "Assert", "Abort"])
+def test_an_object_is_not_used_after_a_query_has_failed_in_it(how):
+    with serve(program, "data", settings={"threads.query_timeout_ms": 100, "threads.executors": 2}) as node:
+        for key in 1, 2, 3:
+            ask(node, "Grow", key, kib=5)
+            assert capture(*scan(node, key, how), status=None).returncode != 0
+            assert ask(node, "Grow", key, kib=1) == 6
+        node.wait_log("a query that used it trapped or timed out")
+
+
+def test_a_lock_that_an_interrupted_object_holds_ends_the_process():
+    with serve(program, "data", settings={"threads.query_timeout_ms": 100}) as node:
+        ask(node, "Grow", kib=5)
+        run(*scan(node, 1, "Lock"), status=None)
+        with Process(*command(node, "Grow", kib=1)):
+            node.finish(-signal.SIGABRT)
+        assert "probably on a lock" in node.log_text()
+    with serve(program, "data") as node:
+        assert ask(node, "GetSize") == 6
 
 
 def test_a_crash_in_a_rebuild_skips_no_handler():
@@ -134,7 +172,9 @@ def wait_fenced(cluster, *hosts):
 def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     follower = (cluster.leader() + 1) % 3
     cluster.wait_converged()
-    cluster.restart(follower, {})
+    run(lockstep, "snapshot", "take", cluster.nodes[follower].addresses["admin"])
+    cluster.kill(follower)
+    cluster.start(follower)
     wait_fenced(cluster, follower)
     paths = cluster.data(cluster.leader()), cluster.data(follower)
     fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
@@ -146,6 +186,16 @@ def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     assert ask(leader(cluster), "Grow", kib=1) == 6
     assert "has the state that clients saw" in run(lockstep, "cluster", "unfence", "--admin", *cluster.admins())
     assert ask(leader(cluster), "Grow", kib=1) == 7
+
+
+def test_a_rolling_restart_keeps_the_object_and_reports_the_rebuild(cluster):
+    cluster.wait_converged()
+    for i in range(3):
+        cluster.restart(i, {})
+        cluster.wait_healthy()
+    assert "memory.kib is 5, but 1005 after a rebuild" in cluster.nodes[0].log_text()
+    assert ask(leader(cluster), "GetSize") == 5
+    cluster.wait("a snapshot replaces the kept objects", lambda: not list(Path(cluster.data(0)).glob("objects-*")))
 
 
 def test_all_members_differ_after_a_refusal(cluster):

@@ -11,7 +11,17 @@ from lockstep import Client
 from cluster import write_config
 from node import Node, Process, capture, run, timeout_s
 from programs import hosted, lockstep
-from support import any_ports, fails, journal_records, node_settings, patched_build, run_json, serve, serve_fails
+from support import (
+    any_ports,
+    fails,
+    journal_records,
+    node_settings,
+    patched_build,
+    run_json,
+    send_request,
+    serve,
+    serve_fails,
+)
 
 first, second = hosted[:2]
 unsaved = "cannot migrate hosted.Book/1.engine: the hosted object has"
@@ -118,6 +128,18 @@ def test_a_failed_save_cancels_a_live_upgrade(monkeypatch):
     run(first, "replay", "verify", "--data", "data", "--releases", "releases")
 
 
+def test_an_upgrade_predicts_and_reports_its_saves_and_constructions(monkeypatch):
+    """Each takes at least 300 ms, on any machine."""
+    monkeypatch.setenv("HOSTED_FAULT", "slow_save")
+    with start_with_releases() as node:
+        send_request(node, "hosted.Cache/1", "hosted.Grow", {"kib": 1})
+        trial = run_json(*upgrade_command(node, 2), "--dry-run")
+        assert len(trial["save_ms"]) == 1 and trial["save_ms"][0] >= 590 and trial["expected_pause_ms"] >= 290, trial
+        result = run_json(*upgrade_command(node, 2))
+        assert result["expected_save_ms"] >= 590 and result["pause_ms"] >= 290, result
+        assert node.metrics()["lockstep_hosted_objects"] == 1
+
+
 def test_a_constructor_that_throws_cancels_the_upgrade(monkeypatch):
     monkeypatch.setenv("HOSTED_FAULT", "cannot_load")
     error = ["hosted.Book/1.engine: the new release cannot construct the hosted object: an unknown order"]
@@ -151,7 +173,7 @@ def test_a_new_build_must_repeat_the_unsaved_changes(monkeypatch):
         snapshot(node)
         rebuilt = patched_build(first, run_json(first, "--version")["build"], "./rebuilt")
     monkeypatch.setenv("HOSTED_FAULT", "newest_first")
-    serve_fails(1, ["this build computes", "hosted.Book/1.engine", "another checksum"], rebuilt, "data")
+    serve_fails(1, ["this build computes", "hosted.Book/1.engine", "another result"], rebuilt, "data")
     monkeypatch.delenv("HOSTED_FAULT")
     with start(rebuilt) as node:
         assert orders(node) == ["2"]

@@ -28,7 +28,7 @@ struct Book {
   lockstep::Hosted<Engine> engine;
 
   void on(const venue::Add& m, lockstep::Context& cx) {
-    if (!venue::Account::fits(m.account()->string_view())) return cx.refuse<venue::Rejected>(m.id(), "invalid");
+    if (!venue::AccountName::fits(m.account()->string_view())) return cx.refuse<venue::Rejected>(m.id(), "invalid");
     engine.apply(cx, m);
   }
   void on(const venue::Cancel& m, lockstep::Context& cx) {
@@ -39,11 +39,11 @@ struct Book {
   void on(const venue::CancelAll& m, lockstep::Context& cx) { engine.apply(cx, m); }
 
   void on(const AddThenRefuse& m, lockstep::Context& cx) {
-    engine.apply<venue::Add>(cx, m.id(), "undone", false, m.price(), 1U, 0U);
+    engine.apply<venue::Add>(cx, m.id(), "undone", false, m.price(), 1U, 0U, false);
     cx.refuse<venue::Rejected>(m.id(), "refused after apply");
   }
   void on(const AddThenTrap& m, lockstep::Context& cx) {
-    engine.apply<venue::Add>(cx, m.id(), "undone", false, m.price(), 1U, 0U);
+    engine.apply<venue::Add>(cx, m.id(), "undone", false, m.price(), 1U, 0U, false);
     throw std::runtime_error("trapped after apply");
   }
   void on(const Stop&, lockstep::Context& cx) { cx.stop(); }

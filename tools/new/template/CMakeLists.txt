@@ -3,7 +3,7 @@ set(CMAKE_BUILD_TYPE RelWithDebInfo CACHE STRING "Debug, Release or RelWithDebIn
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 project(project-name CXX)
 
-find_package(lockstep 0.5 REQUIRED)
+find_package(lockstep 0.6 REQUIRED)
 lockstep_add_schema(project-name-messages messages.fbs)
 link_libraries(lockstep::lockstep project-name-messages)
 add_compile_options(-Wall -Wextra)

@@ -206,6 +206,10 @@ std::vector<std::string> own_arguments() {
   return words;
 }
 
+void ChildProcess::make_first_oom_victim() const {
+  std::ofstream(fmt::format("/proc/{}/oom_score_adj", pid_)) << 1000;
+}
+
 void become_first_oom_victim() {
   std::ofstream("/proc/self/oom_score_adj") << 1000;
 }

@@ -60,6 +60,8 @@ class ChildProcess {
   [[nodiscard]] pid_t pid() const { return pid_; }
   /// Does nothing if pid() is 0.
   void signal(int number) const;
+  /// Makes the kernel kill the child first if memory runs out.
+  void make_first_oom_victim() const;
   /// Returns the status if the child has ended. Returns nullopt while it runs, and if pid() is 0.
   [[nodiscard]] std::optional<ExitStatus> poll();
   /// Blocks until the child has ended. Requires that pid() is not 0.

@@ -12,6 +12,7 @@ server_sources = files(
   'admin/http.cpp',
   'admin/metrics.cpp',
   'admin/node_status.cpp',
+  'admin/dispute_replay.cpp',
   'admin/unfence_api.cpp',
   'config/client_ports.cpp',
   'config/config.cpp',

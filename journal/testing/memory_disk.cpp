@@ -297,6 +297,10 @@ Result<std::vector<std::string>> MemoryDisk::list(const std::string& path) {
   std::vector<std::string> names;
   for (const auto& [name, file] : names_)
     if (directory_of(name) == directory) names.push_back(name.substr(directory.size() + 1));
+  for (const std::string& name : directories_)
+    if (name.starts_with(directory + "/") && directory_of(name) == directory)
+      names.push_back(name.substr(directory.size() + 1));
+  std::ranges::sort(names);
   return names;
 }
 

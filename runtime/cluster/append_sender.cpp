@@ -25,8 +25,9 @@ constexpr std::uint64_t full_request_bytes = 64U << 10U;
 void AppendSender::send(const consensus::Message& message) {
   if (const auto* const request = std::get_if<AppendRequest>(&message.body))
     return take_request(message.peer, *request);
-  // The engine of a fenced leader has only a placeholder for a snapshot. See Replicator::compact_engine_log().
-  if (context_.is_log_only && std::holds_alternative<consensus::InstallRequest>(message.body)) return;
+  if (context_.is_log_only && !context_.has_snapshot_before_fence &&
+      std::holds_alternative<consensus::InstallRequest>(message.body))
+    return;
   // The next leader needs the commit index, so that it can free a batch buffer for the first entry of its term.
   const auto found = streams_.find(message.peer);
   const bool is_successor = std::holds_alternative<consensus::ElectNow>(message.body) && found != streams_.end();

@@ -120,6 +120,8 @@ struct Context : Dependencies {
 
   RunState state{leadership};
   ServedBatches served;
+  /// The engine of this fenced member has a real snapshot from before the divergence, which it may send to a peer.
+  bool has_snapshot_before_fence = false;
   consensus::Index lost_index = 0;  ///< Set by fail_after_loss().
   /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp).
   std::uint64_t commit_limit = UINT64_MAX;

@@ -438,7 +438,10 @@ bool Replicator::needs_maintenance(const Now& now) {
 
 int Replicator::keep_snapshots() {
   if (context_.state.has_ended()) return 0;
-  const int compacted = context_.is_log_only || context_.is_standalone ? compact_engine_log() : 0;
+  // A start reads the trimmed entries and the real snapshot from the disk.
+  if (compacted_index_ != 0 && divergence_.may_pass_on_log_soon()) context_.state.request_reopening();
+  const bool may_trim = context_.is_standalone || (context_.is_log_only && !divergence_.needs_whole_log());
+  const int compacted = may_trim && !context_.state.has_ended() ? compact_engine_log() : 0;
   if (context_.is_log_only) return compacted;
   const auto kept = snapshots_.retain(lacks_space(), update_);
   accept(kept ? Result<void>{} : std::unexpected(kept.error()));
@@ -454,6 +457,7 @@ int Replicator::compact_engine_log() {
   auto mark = context_.engine.mark(applied);
   if (!mark) return 0;  // The entry at `applied` is not durable yet.
   compacted_index_ = applied;
+  context_.has_snapshot_before_fence = false;
   accept(context_.engine.snapshot_taken(context_.state.now_ms(), {std::move(*mark), {}}, remembered, update_));
   return 1 + run_actions();
 }

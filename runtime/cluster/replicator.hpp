@@ -79,6 +79,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] const std::optional<Fence>& fence() const { return divergence_.fence(); }
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
+  /// See DivergenceMonitor::order_fence(). Thread-safe.
+  void order_fence(std::uint64_t batch) { divergence_.order_fence(batch); }
 
   /// Prepares for shutdown: a leader appends a checkpoint, and transfers leadership if it has peers. Thread-safe.
   void begin_drain();

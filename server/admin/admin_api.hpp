@@ -26,6 +26,7 @@
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
+#include "server/admin/dispute_replay.hpp"
 #include "server/admin/health_monitor.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/state_machine.hpp"
@@ -41,6 +42,7 @@ struct NodeView {
   HealthMonitor& health;
   UpgradeAgent& upgrades;
   BackupSource& backup;
+  DisputeReplay& dispute_replay;
   std::span<const std::unique_ptr<Perimeter>> perimeters;
   const ClientEndpoints& endpoints;
 

@@ -19,7 +19,8 @@ namespace lockstep {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(MemberReport, node, incarnation, cluster, data, voters, leader, serves, executes,
                                    is_restarting, is_agreed, last_batch, last_break, fenced_batch, reason, has_state,
                                    is_fetching, equal_batch, equal_seq, served_batch, served_seq, served_effects,
-                                   hashed_batch, hashed_seq, effects, has_unhashed_term, has_later_requests)
+                                   hashed_batch, hashed_seq, effects, has_unhashed_term, has_later_requests, root,
+                                   resumed_batch, can_send_snapshot, lacks_objects)
 
 // The member's side.
 
@@ -72,22 +73,25 @@ Result<bool> find_unhashed_term(const NodeView& node, const cluster::Fence& fenc
 
 MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   StateMachine& state = node.state;
-  MemberReport report{.node = node.log.member().self(),
-                      .incarnation = state.identity().incarnation,
-                      .cluster = state.identity().cluster_id.hex(),
-                      .data = node.env.config.data,
-                      .leader = node.log.replicator().status().leader,
-                      .serves = node.log.member().leadership().sequencing.load(std::memory_order_relaxed),
-                      .executes = !state.is_log_only(),
-                      .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
-                      .last_batch = node.log.sealed_index(),
-                      .last_break = state.execution().snapshots()->last_break()};
+  MemberReport report{
+      .node = node.log.member().self(),
+      .incarnation = state.identity().incarnation,
+      .cluster = state.identity().cluster_id.hex(),
+      .data = node.env.config.data,
+      .leader = node.log.replicator().status().leader,
+      .serves = node.log.member().leadership().sequencing.load(std::memory_order_relaxed),
+      .executes = !state.is_log_only(),
+      .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
+      .last_batch = node.log.sealed_index(),
+      .last_break = state.execution().snapshots()->last_break(),
+      .resumed_batch = cluster::last_resumed_batch(node.env.reactor().blocking_disk(), node.env.config.data)};
   for (const cluster::MemberView& each : node.log.replicator().members())
     if (each.member.role == consensus::MemberRole::voter) report.voters.push_back(each.member.id);
   if (batch != 0) {
     const Checkpoint hashes = find_hashes(node, batch);
     report.hashed_batch = hashes.batch;
     report.hashed_seq = hashes.seq;
+    report.root = hashes.root.hex();
     report.effects = hashes.effects.hex();
   }
   if (batch != 0 && state.is_log_only()) report.has_later_requests = find_later_requests(node, batch).value_or(true);
@@ -97,7 +101,10 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   report.fenced_batch = fence->batch;
   report.reason = fence->text();
   report.has_state = !fence->has_lost_state();
+  report.lacks_objects = node.env.application.has_hosted_objects() && !fence->has_objects;
   report.is_fetching = fence->next == cluster::Fence::Next::fetch;
+  const HardState& stored = state.identity();
+  report.can_send_snapshot = stored.activation_index <= stored.snapshot_index && stored.snapshot_index < fence->batch;
   report.equal_batch = fence->equal_batch;
   if (const Checkpoint equal = find_hashes(node, fence->equal_batch); equal.batch == fence->equal_batch)
     report.equal_seq = equal.seq;
@@ -119,7 +126,8 @@ Result<DoubtedRequests> own_replies(const NodeView& node, const HistoryBreak& ra
 Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters parameters) {
   const std::string step = parameters["step"];
   parameters.erase("step");
-  std::map<std::string, std::uint64_t> numbers{{"batch", 0}, {"equal_batch", 0}, {"equal_seq", 0}, {"last_batch", 0}};
+  std::map<std::string, std::uint64_t> numbers{
+      {"batch", 0}, {"seq", 0}, {"equal_batch", 0}, {"equal_seq", 0}, {"last_batch", 0}};
   for (const auto& [name, value] : parameters) {
     const auto number = parse_decimal<std::uint64_t>(value);
     if (!number || !numbers.contains(name)) return fail(ErrorCode::usage, fmt::format("invalid parameter '{}'", name));
@@ -128,6 +136,7 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
   const HistoryBreak range{numbers["equal_batch"], numbers["equal_seq"], numbers["last_batch"]};
   if (step == "report") return nlohmann::json(report_of(node, numbers["batch"]));
   if (step == "requests") return nlohmann::json(LOCKSTEP_TRY(own_replies(node, range)));
+  if (step == "replay") return nlohmann::json(LOCKSTEP_TRY(node.dispute_replay.poll(numbers["seq"])));
   if (range.exists() && range.equal_batch >= range.last_batch)
     return fail(ErrorCode::usage, "the break has no batches");
   if (step == "break" && range.exists() && range.last_batch <= node.log.sealed_index()) {
@@ -135,6 +144,8 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
     const auto payload = object_bytes(range);
     static_cast<void>(
         node.log.replicator().append_record({.kind = RecordKind::history_break}, {payload.begin(), payload.end()}));
+  } else if (step == "fence" && node.env.is_member() && !node.state.is_log_only()) {
+    node.log.replicator().order_fence(numbers["batch"]);
   } else if (step == "resume" || step == "fetch") {
     LOCKSTEP_TRY(
         node.state.order_unfence(step == "fetch" ? cluster::Fence::Next::fetch : cluster::Fence::Next::resume, range));
@@ -170,16 +181,21 @@ bool is_voter(const MemberReport& member) {
   return std::ranges::count(member.voters, member.node) != 0;
 }
 
+bool is_majority_of(const MemberReport& source, std::size_t voters) {
+  return 2 * voters > source.voters.size();
+}
+
 /// Moves the start of the plan's break back to the end of `equal_batch`.
 void widen_break(UnfencePlan& plan, std::uint64_t equal_batch, std::uint64_t equal_seq) {
   if (plan.needed_break.exists() && plan.needed_break.equal_batch <= equal_batch) return;
   plan.needed_break = {equal_batch, equal_seq, plan.source.last_batch};
 }
 
-/// A fenced leader can send only the end of its log, and no snapshot. A member that is further behind is never elected.
+/// Returns true if a member may never be elected, because it may need a snapshot that the fenced leader cannot send.
 bool is_behind_fenced_leader(const MemberReport& member, const std::vector<MemberReport>& members) {
   return std::ranges::any_of(members, [&](const MemberReport& other) {
-    return other.fenced_batch != 0 && other.leader == other.node && member.last_batch < other.last_batch;
+    return other.fenced_batch != 0 && other.leader == other.node && !other.can_send_snapshot &&
+           member.last_batch < other.last_batch;
   });
 }
 
@@ -213,8 +229,15 @@ Result<UnfencePlan> Unfencer::plan(std::uint64_t source) const {
       return fail(ErrorCode::usage, "the addresses belong to different clusters; list only the members of one");
     if (std::ranges::count(members, member->node, &MemberReport::node) == 0) members.push_back(*member);
   }
+  // A member that has just started has not published the membership yet.
+  const auto informed =
+      std::ranges::find_if(members, [](const MemberReport& member) { return !member.voters.empty(); });
+  for (MemberReport& member : members)
+    if (member.voters.empty() && informed != members.end()) member.voters = informed->voters;
+
   const auto leader = std::ranges::find(members, true, &MemberReport::serves);
   auto result = leader != members.end() ? plan_from(*leader, members) : choose_source(members, source);
+  if (result) result->dispute = LOCKSTEP_TRY(find_dispute(*result, members));
   if (result)
     result->unreachable = std::move(unreachable);
   else if (!unreachable.empty())
@@ -252,13 +275,19 @@ Result<UnfencePlan> Unfencer::choose_source(const std::vector<MemberReport>& mem
     if (!best || rank(candidate) > rank(*best)) best = std::move(candidate);
   }
   if (best) return *best;
+
+  const bool has_answered = std::ranges::count(members, source, &MemberReport::node) != 0;
+  if (!has_answered && std::ranges::count(members.front().voters, source) != 0)
+    return fail(ErrorCode::incomplete, fmt::format("node {} has not answered", source));  // It may be restarting.
   return fail(ErrorCode::usage, source != 0
                                     ? fmt::format("--from {}: that node is not a reachable, fenced voter", source)
                                     : "no voter is fenced; for a halted member, stop it and use --data");
 }
 
 Result<MemberReport> Unfencer::report_at(const MemberReport& member, std::uint64_t batch) const {
-  return ask<MemberReport>(member.address, "report", {{"batch", std::to_string(batch)}});
+  auto report = ask<MemberReport>(member.address, "report", {{"batch", std::to_string(batch)}});
+  if (report) report->address = member.address;
+  return report;
 }
 
 /// Searches backwards, in growing steps, for a batch at which both members have the same effects. Returns the report of
@@ -283,6 +312,7 @@ Result<UnfencePlan> Unfencer::plan_from(const MemberReport& source, const std::v
   std::uint64_t newest_served = 0;
   for (const MemberReport& member : members) {
     if (member.is_agreed) plan.agreed.push_back(member.node);
+    if (member.executes) plan.executing.push_back(member);
     if (member.fenced_batch == 0) continue;
     plan.fenced.push_back(member);
     newest_served = std::max(newest_served, member.served_batch);
@@ -311,12 +341,108 @@ Result<UnfencePlan> Unfencer::plan_from(const MemberReport& source, const std::v
   if (!source.has_state)
     plan.doubts.push_back(
         fmt::format("node {} has no snapshot of the state that it had, and its replay gives another one", source.node));
+  else if (source.lacks_objects)
+    plan.doubts.push_back(
+        fmt::format("node {} has not kept its hosted objects, and a rebuild may give others", source.node));
   else if (has_unhashed_replies)
     plan.doubts.emplace_back("no reachable member has the hashes of the last results that clients got");
   if (plan.doubts.empty()) return plan;
   widen_break(plan, source.equal_batch, source.equal_seq);
   plan.needed_break.last_batch = last_batch;
   return plan;
+}
+
+Result<Dispute> Unfencer::sides_at(std::uint64_t batch, const MemberReport& source,
+                                   const std::vector<MemberReport>& members) const {
+  Dispute dispute{batch, {{LOCKSTEP_TRY(report_at(source, batch))}}};
+  // Only a fenced member can become the source, so each other side begins with one.
+  std::vector<MemberReport> fenced_first = members;
+  std::ranges::stable_partition(fenced_first, [](const MemberReport& member) { return member.fenced_batch != 0; });
+  for (const MemberReport& member : fenced_first) {
+    if (member.node == source.node || !is_voter(member)) continue;
+    const MemberReport report = LOCKSTEP_TRY(report_at(member, batch));
+    if (report.hashed_batch != batch) continue;
+
+    const auto side = std::ranges::find_if(dispute.sides, [&](const Dispute::Side& each) {
+      return each.front().root == report.root && each.front().effects == report.effects;
+    });
+    if (side != dispute.sides.end()) {
+      side->push_back(report);
+    } else if (report.fenced_batch != 0) {
+      dispute.sides.push_back({report});
+    }
+  }
+
+  std::stable_sort(dispute.sides.begin() + 1, dispute.sides.end(),
+                   [](const auto& one, const auto& other) { return one.size() > other.size(); });
+  dispute.is_outvoted = dispute.sides.size() > 1 && is_majority_of(source, dispute.sides[1].size());
+  return dispute;
+}
+
+/// Returns the earliest divergence that neither a majority nor an operator has decided for the source.
+Result<std::optional<Dispute>> Unfencer::find_dispute(const UnfencePlan& plan,
+                                                      const std::vector<MemberReport>& members) const {
+  const MemberReport& source = plan.source;
+  const auto confirms_source = [](const MemberReport& member) { return member.is_agreed && is_voter(member); };
+  if (source.serves &&
+      is_majority_of(source, static_cast<std::size_t>(std::ranges::count_if(plan.executing, confirms_source))))
+    return std::nullopt;
+
+  std::set<std::uint64_t> batches;
+  for (const MemberReport& member : plan.fenced) {
+    const bool is_decided = member.fenced_batch <= std::max(source.last_break.last_batch, source.resumed_batch);
+    // A member that has only failed to replay its hashes does not contradict them.
+    if (!is_decided && member.has_state) batches.insert(member.fenced_batch);
+  }
+
+  for (const std::uint64_t batch : batches) {
+    Dispute dispute = LOCKSTEP_TRY(sides_at(batch, source, members));
+    if (dispute.sides.size() > 1 && !is_majority_of(source, dispute.sides.front().size())) return dispute;
+  }
+  return std::nullopt;
+}
+
+Result<ReplayOutcome> Unfencer::replay(const MemberReport& member, const std::function<Result<void>()>& wait) const {
+  for (;;) {
+    auto outcome = ask<ReplayOutcome>(member.address, "replay", {{"seq", std::to_string(member.hashed_seq)}});
+    if (!outcome || *outcome != ReplayOutcome::running) return outcome;
+    LOCKSTEP_TRY(wait());
+  }
+}
+
+DisputeVerdict Unfencer::judge(const Dispute& dispute, const std::function<Result<void>()>& wait) const {
+  DisputeVerdict verdict;
+  const auto is_reproduced = [&](std::size_t side) {
+    const MemberReport& member = dispute.sides[side].front();
+    const Result<ReplayOutcome> outcome =
+        member.hashed_batch == dispute.batch ? replay(member, wait)
+                                             : fail(ErrorCode::incomplete, "it no longer has the hashes of that batch");
+    if (!outcome)
+      verdict.failures.push_back(fmt::format("node {} cannot replay: {}", member.node, outcome.error().message));
+    return outcome && *outcome == ReplayOutcome::equal;
+  };
+
+  for (std::size_t side = 1; side != dispute.sides.size() && !verdict.supported; ++side)
+    if (is_reproduced(side)) verdict.supported = side;
+  verdict.needs_choice = dispute.is_outvoted || verdict.supported || !verdict.failures.empty();
+  if (!verdict.needs_choice || !is_reproduced(0)) return verdict;
+
+  verdict.depends_on_host = verdict.supported.has_value();
+  if (!verdict.supported) verdict.supported = 0;
+  return verdict;
+}
+
+DoubtedRequests Unfencer::disputed(const UnfencePlan& plan, const MemberReport& rival) const {
+  UnfencePlan other = plan;
+  other.source = rival;
+  other.needed_break = {rival.equal_batch, rival.equal_seq, std::max(plan.source.last_batch, rival.last_batch)};
+  return doubted(other);
+}
+
+Result<void> Unfencer::fence_all(const UnfencePlan& plan) const {
+  for (const MemberReport& member : plan.executing)
+    LOCKSTEP_TRY(ask<bool>(member.address, "fence", {{"batch", std::to_string(plan.dispute.value().batch)}}));
+  return {};
 }
 
 DoubtedRequests Unfencer::doubted(const UnfencePlan& plan) const {

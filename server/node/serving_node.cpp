@@ -242,6 +242,7 @@ class ServingNode final : public Node {
                                 .execution = state_->execution(),
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints(),
                                 .snapshots = state_->snapshots()}};
+  mutable DisputeReplay dispute_replay_{env_};
   std::optional<FileSaver> files_;                 // Set while the threads run.
   std::optional<PeriodicThread> snapshot_closer_;  // Closing a deleted snapshot can block for long.
   std::optional<PeriodicThread> memory_thread_;
@@ -287,7 +288,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all = make_admin_handlers(
-      {env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, endpoints_});
+      {env_, *state_, *log_, health_, *upgrades_, backup_, dispute_replay_, perimeters_, endpoints_});
   all.principal = [this](const std::string& issuer, const std::string& subject) {
     return access_->principal_of(issuer, subject, state_->genesis().hash_secret);
   };

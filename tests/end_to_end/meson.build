@@ -50,7 +50,6 @@ end_to_end = {
   'cluster/quiet_executor': [bank],
   'cluster/two_builds': [bank, lockstep, bank_client],
   'docs/debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, cards],
-  'docs/divergence_recovery': [cards, cards_fixed, lockstep],
   'docs/docs_commands': [bank, kv, lockstep, tpcc],
   'docs/libraries': [sdk],
   'docs/existing_code': [sdk],
@@ -111,7 +110,7 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'cluster/clock': [kv, lockstep], 'docs/personal_data': [kv, lockstep]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
+long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 # .ci/run has the folders cluster and storage, and these quick tests of the other folders.
 quick_tests = ['authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'hosted_book', 'http_gateway', 'ipc',
@@ -134,6 +133,10 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
     'hot_fix_then_upgrade', 'profiler']
   test('online_' + name, python, args: [pytest, files('cluster/online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client, profiler], suite: 'end_to_end', timeout: 300)
+endforeach
+foreach name, road : {'divergence_recovery': 'field', 'hosted_recovery': 'unchecked', 'hosted_checksum_recovery': 'checksum'}
+  test(name, python, args: [pytest, files('docs/divergence_recovery_test.py'), '-k', road], env: pytest_env,
+    depends: [cards, cards_fixed, hosted_roads, lockstep], suite: 'end_to_end_rest', timeout: 900, priority: 10)
 endforeach
 test('groups_demo', python, args: [files('../../demos/groups.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
   env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)

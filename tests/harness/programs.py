@@ -23,6 +23,7 @@ canvas, cards, echo, market, poison = (
     f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )
 cards_fixed = f"{cards}-2"
+hosted_road = f"{build}/tests/programs/cards/hosted_road"
 bank_client = f"{build}/tests/programs/bank_clients/bank_client"
 bank_second = f"{build}/tests/programs/bank_clients/bank_second"
 regions_second = f"{build}/tests/programs/bank_clients/regions_second"

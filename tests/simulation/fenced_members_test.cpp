@@ -70,6 +70,7 @@ struct BiasedCluster {
     REQUIRE_MESSAGE(serves(20), members.describe());
     const UnfencePlan step = plan();
     REQUIRE_MESSAGE(!step.needed_break.exists(), join(step.doubts, "; "));
+    CHECK_FALSE(step.dispute);
     start(step);
     const auto member = static_cast<std::uint32_t>(step.fenced.at(0).address);
     REQUIRE_MESSAGE(wait([&] { return !is_fenced(member); }), members.describe());
@@ -219,6 +220,14 @@ TEST_CASE("a majority does not overrule the replies of a leader, unless an opera
     const UnfencePlan plan = cluster.plan(keeps_majority ? roles.follower + 1 : 0);
     CHECK(plan.source.address == (keeps_majority ? roles.follower : roles.leader));
     CHECK(plan.needed_break.exists() == keeps_majority);
+    REQUIRE(plan.dispute.has_value() != keeps_majority);
+    if (plan.dispute) {
+      BiasedBranch::extra = 0;
+      const DisputeVerdict verdict = unfencer_of(cluster.members).judge(*plan.dispute, {});
+      CHECK(plan.dispute->is_outvoted);
+      CHECK(verdict.needs_choice);
+      CHECK(verdict.supported == 1U);
+    }
     cluster.start(plan);
     cluster.unfence_next();
     cluster.unfence_next();
@@ -246,7 +255,7 @@ TEST_CASE("a member with the shortest log can be the source") {
   CHECK(cluster.recorded_break(first).exists());
 }
 
-TEST_CASE("a member that is not fenced, but too far behind to be elected, does not block the way back") {
+TEST_CASE("a member that is not fenced, but far behind, does not block the way back") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t late = Roles(cluster).follower;
@@ -257,9 +266,55 @@ TEST_CASE("a member that is not fenced, but too far behind to be elected, does n
     cluster.restart(member);
   }
   cluster.members.start(late);
-  CHECK_FALSE(cluster.serves(1));
-  cluster.start(cluster.plan());
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
+  CHECK(cluster.members.leader() == late);
+}
+
+TEST_CASE("the only healthy member catches up from the journal or the snapshot of a fenced one") {
+  for (const std::uint64_t snapshot_every_bytes : {0U, 30'000U}) {
+    CAPTURE(snapshot_every_bytes);
+    BiasedCluster cluster(1, snapshot_every_bytes);
+    REQUIRE(cluster.serves(100));
+    const Roles roles(cluster);
+    const std::uint32_t healthy = (roles.leader + 2) % 3;
+    cluster.test_clients.kill(healthy);
+    REQUIRE(cluster.serves(2000));
+    BiasedBranch::changes_replies = true;
+    cluster.bias[roles.follower] = 1;
+    REQUIRE(cluster.wait([&] { return cluster.is_fenced(roles.follower); }));
+    REQUIRE(cluster.serves(2000));
+
+    cluster.test_clients.kill(Roles(cluster).leader);
+    cluster.members.start(healthy);
+    REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
+    CHECK(cluster.members.leader() == healthy);
+    CHECK_FALSE(cluster.plan().needed_break.exists());
+  }
+}
+
+TEST_CASE("a faulty leader that still serves does not overwrite the member that a replay supports") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const Roles roles(cluster);
+  const std::uint32_t absent = (roles.leader + 2) % 3;
+  cluster.test_clients.kill(absent);
+  BiasedBranch::changes_replies = true;
+  cluster.bias[roles.leader] = 1;
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(roles.follower); }));
+  cluster.bias[roles.leader] = 0;
+  REQUIRE(cluster.serves(100));
+
+  const UnfencePlan plan = cluster.plan();
+  REQUIRE(plan.dispute);
+  CHECK(unfencer_of(cluster.members).judge(*plan.dispute, {}).supported == 1U);
+  REQUIRE(unfencer_of(cluster.members).fence_all(plan));
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(roles.leader); }));
+  const UnfencePlan chosen = cluster.plan(roles.follower + 1);
+  CHECK(chosen.needed_break.covers(plan.dispute->batch));
+  cluster.start(chosen);
+  cluster.unfence_next();
+  cluster.members.start(absent);
+  cluster.check_convergence_and_hashes();
 }
 
 TEST_CASE("a break starts before the replies of a killed leader that no peer has compared") {

@@ -58,6 +58,29 @@ struct HistoryStep {
 };
 /// If set, an office calls this before it reports a digest. Changing that digest makes the office nondeterministic.
 inline std::function<void(HistoryStep&)> before_report;
+/// If set, an office calls this with the memory from which it will read its last digest.
+inline std::function<void(std::uint64_t& memory)> before_reading_digest;
+
+/// Completes a step that follows the digest `previous`, and returns its digest. `step.digest` is the request's ID.
+inline std::uint64_t extend_history(std::uint64_t previous, HistoryStep step) {
+  step.previous = previous;
+  step.digest = xxh3_64_of(previous, step.digest);
+  if (before_report) before_report(step);
+  return step.digest;
+}
+
+/// The last digest as a hosted object without a checksum. A rebuild calls before_report again.
+struct HostedHistory {
+  using Saved = std::uint64_t;
+  using Changes = lockstep::Changes<HistoryStep>;
+
+  std::uint64_t last;
+
+  explicit HostedHistory(const Saved& saved) : last(saved) {}
+  void save(Saved& saved) const { saved = last; }
+  std::uint64_t apply(const HistoryStep& step) { return last = extend_history(last == 0 ? step.previous : last, step); }
+};
+
 /// The amount of the calls that a "poison" Transfer repeats. An office refuses them, unless before_credit crashes.
 constexpr std::uint32_t poison_cents = 5000;
 
@@ -90,7 +113,8 @@ struct OfficeWith {
   Vector<std::uint64_t> digests;
   Stream<4096, regions::Credited> feed;
   HeldStream<1U << 20U, regions::Credited> outbox;
-  CheckedTally<Release> tally;  // Unused until the first "hosted" Transfer.
+  CheckedTally<Release> tally;    // Unused until the first "hosted" Transfer.
+  Hosted<HostedHistory> history;  // Likewise.
 
   void on(const regions::Transfer& m, Cx& cx) {
     if (transfers.contains(m.to())) ++repeated_calls;
@@ -141,10 +165,10 @@ struct OfficeWith {
     cx.call<regions::Credit>(payee, from, calls, amount);
   }
   void report(const regions::Transfer& m, Context& cx) {
-    HistoryStep step{cx.seq(), cx.self().key, digests.size(), digests.empty() ? 0 : digests.back()};
-    step.digest = xxh3_64_of(step.previous, m.to());
-    if (before_report) before_report(step);
-    const std::uint64_t digest = step.digest;
+    if (before_reading_digest && !digests.empty())
+      before_reading_digest(const_cast<std::uint64_t&>(tally.is_used ? history->last : digests.view().back()));
+    const HistoryStep step{cx.seq(), cx.self().key, digests.size(), digests.empty() ? 0 : digests.back(), m.to()};
+    const std::uint64_t digest = tally.is_used ? history.apply(cx, step) : extend_history(step.previous, step);
     digests.push_back(digest);
     cx.publish<regions::Credited>(feed, digest);
     cx.publish<regions::Credited>(outbox, digest);

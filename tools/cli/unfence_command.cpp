@@ -154,15 +154,101 @@ class UnfenceCommand {
       say("no member is fenced");
       return {};
     }
-    if (source != 0 && source != plan.source.node)
-      return fail(
-          ErrorCode::usage,
-          fmt::format("node {} is serving clients, so the cluster keeps its state; remove --from", plan.source.node));
+    if (source != 0 && source != plan.source.node) return replace_leader(members, plan);
     LOCKSTEP_TRY(explain(members, plan));
     return plan.source.serves ? bring_back(members, plan) : resume(members, plan, plan.fenced.size());
   }
 
+  /// Continues from the fenced member of --from, although another one serves.
+  Result<void> replace_leader(const Unfencer& members, const UnfencePlan& plan) {
+    const auto chosen = std::ranges::find(plan.fenced, source, &MemberReport::node);
+    if (!plan.dispute || chosen == plan.fenced.end())
+      return fail(
+          ErrorCode::usage,
+          fmt::format("node {} is serving clients, so the cluster keeps its state; remove --from", plan.source.node));
+    const std::vector<std::uint64_t>& voters = plan.source.voters;
+    if (std::ranges::count(voters, source) == 0)
+      return fail(ErrorCode::usage, fmt::format("--from {}: that node is not a voter", source));
+    if (2 * plan.missing_voters.size() >= voters.size()) return fail(ErrorCode::incomplete, missing_text(plan));
+
+    say("node {} must stop serving, and give up its results", plan.source.node);
+    if (!is_confirmed) return confirm(members.disputed(plan, *chosen), command_from(source));
+
+    LOCKSTEP_TRY(members.fence_all(plan));
+    const auto are_all_fenced = [&](const UnfencePlan& now) {
+      return now.fenced.size() >= plan.fenced.size() + plan.executing.size();
+    };
+    const UnfencePlan next = LOCKSTEP_TRY(await(members, "all members are fenced", timeout_ms, are_all_fenced));
+    result_["source"] = next.source.node;
+    LOCKSTEP_TRY(explain(members, next));
+    return resume(members, next, next.fenced.size());
+  }
+
+  [[nodiscard]] std::string command_from(std::uint64_t node) const {
+    return unfence_command(admins) + (node == 0 ? "" : fmt::format(" --from {}", node));
+  }
+
+  static std::string names_of(const Dispute::Side& side) {
+    return join(side, " and ", [](const MemberReport& member) { return fmt::format("node {}", member.node); });
+  }
+
+  void show_sides(const Dispute& dispute) {
+    say("no majority confirms the state of node {} at batch {}:", dispute.sides.front().front().node, dispute.batch);
+    result_["dispute"] = {{"batch", dispute.batch}};
+    for (const Dispute::Side& side : dispute.sides) {
+      const MemberReport& first = side.front();
+      nlohmann::json& listed = result_["dispute"]["sides"].emplace_back();
+      for (const MemberReport& member : side) listed["nodes"].push_back(member.node);
+      if (first.hashed_batch != dispute.batch) continue;
+      listed.update({{"root", first.root}, {"effects", first.effects}});
+      say("  root {:.12}, effects {:.12}: {}", first.root, first.effects, names_of(side));
+    }
+  }
+
+  DisputeVerdict replay(const Unfencer& members, const Dispute& dispute) const {
+    say("replaying the disputed batches; --from omits this step");
+    const Time deadline = after_ms(timeout_ms);
+    return members.judge(dispute, [&]() -> Result<void> {
+      std::this_thread::sleep_for(std::chrono::milliseconds(100));
+      if (after_ms(0) < deadline) return {};
+      return fail(ErrorCode::incomplete, "the replay has exceeded --timeout-ms");
+    });
+  }
+
+  /// Fails if the source may be the faulty member, so that only an operator can choose it.
+  Result<void> settle(const Unfencer& members, const UnfencePlan& plan) {
+    const Dispute& dispute = plan.dispute.value();
+    show_sides(dispute);
+    const DisputeVerdict verdict = replay(members, dispute);
+    if (!verdict.needs_choice) {
+      say("a replay supports none of the other members");
+      return {};
+    }
+
+    for (const std::string& failure : verdict.failures) say("{}", failure);
+    if (verdict.depends_on_host) {
+      say("a replay supports each side on its own host, so their environments differ");
+    } else if (verdict.supported) {
+      result_["dispute"]["supported_side"] = *verdict.supported;
+      say("a replay supports {}", names_of(dispute.sides[*verdict.supported]));
+    } else if (verdict.failures.empty()) {
+      say("a replay supports neither side, so the program is not deterministic");
+    }
+
+    const Dispute::Side& rivals = dispute.sides[std::max<std::size_t>(verdict.supported.value_or(1), 1)];
+    const DoubtedRequests replies = members.disputed(plan, rivals.front());
+    result_["dispute"]["replies"] = replies;
+    result_["outcome"] = "disputed";
+    say("with the state of {}, {}`replay bisect` on the bundles of two members names the fields that differ",
+        names_of(rivals), replies.text());
+    return fail(ErrorCode::diverged, fmt::format("nothing was done; choose a state:\n  to keep that of {}, run: {} "
+                                                 "--confirm\n  to keep that of node {}, run: {}",
+                                                 names_of(rivals), command_from(rivals.front().node), plan.source.node,
+                                                 command_from(plan.source.node)));
+  }
+
   Result<void> explain(const Unfencer& members, const UnfencePlan& plan) {
+    if (plan.dispute && source == 0) LOCKSTEP_TRY(settle(members, plan));
     if (!plan.needed_break.exists()) {
       say("node {} has the state that clients saw{}", plan.source.node,
           plan.source.last_break.exists() ? " since the last break" : "");
@@ -181,8 +267,7 @@ class UnfenceCommand {
           "--requests --from {} --data "
           "{}",
           plan.source.node, plan.needed_break.equal_seq + 1, shell_word(plan.source.data));
-    return confirm(members.doubted(plan),
-                   unfence_command(admins) + (source == 0 ? "" : fmt::format(" --from {}", source)));
+    return confirm(members.doubted(plan), command_from(source));
   }
 
   /// Starts a step. The reply can be lost, because the member restarts, so only the next plans show the result.
@@ -278,8 +363,8 @@ void add_unfence(cli::Command cluster, const Application* application) {
   command.flag("--confirm", &own->is_confirmed,
                "Continue although the listed results may differ from what clients were told");
   command.integer("--from", &own->source,
-                  "If all members are fenced: ID of the one whose state to keep (default: the one that clients saw)", 1,
-                  63);
+                  "ID of the member whose state to keep (default: the one that clients saw, unless that is disputed)",
+                  1, 63);
   command.integer("--timeout-ms", &own->timeout_ms, "Time to wait for each member to come back", 1, 86'400'000);
   add_admin_options(command);
   command.json_flag(&own->json);

@@ -19,6 +19,7 @@ DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& trans
       matched_batch_(options_.last_served.batch),
       awaits_break_(context.snapshots != nullptr && context.writer.hard_state().confirmed_break.exists()) {
   context.agreement.detect_down_with([&context](consensus::NodeId node) { return !context.peers.is_connected(node); });
+  context.has_snapshot_before_fence = fence_ && context.writer.hard_state().snapshot_index < fence_->batch;
   if (!fence_ || fence_->has_lost_state()) return;
   // The last recorded hashes are those that diverged.
   const bool has_served = options_.last_served.batch >= fence_->batch;
@@ -177,6 +178,8 @@ consensus::NodeId DivergenceMonitor::poll() {
     leave_at_once(*found);
     return 0;
   }
+  if (const std::uint64_t batch = ordered_batch_.load(std::memory_order_relaxed); batch != 0 && !fence_)
+    begin_fence({.batch = batch, .cause = Fence::Cause::choice}, context_.agreement.differing_peer(batch));
   if (awaits_break_ && !fence_) append_break();
   if (!fence_) return 0;
   if (context_.is_log_only) return pass_on_log();
@@ -199,10 +202,14 @@ void DivergenceMonitor::append_break() {
   log(LogLevel::warning, "cluster", "recording a break in the history: {}", confirmed.text());
 }
 
+bool DivergenceMonitor::needs_whole_log() const {
+  const consensus::NodeId leader = context_.engine.status().leader;
+  return fence_ && (leader == 0 || leader == context_.self || context_.agreement.is_log_only(leader));
+}
+
 /// A voter that executes cannot be elected while the fenced voters have longer logs. One of those then leads, without
 /// serving, until that voter has its log. Returns the voter while this member leads.
 consensus::NodeId DivergenceMonitor::pass_on_log() {
-  constexpr std::uint64_t election_timeouts = 5;
   consensus::NodeId successor = 0;
   consensus::Index longest_log = 0;
   for (const consensus::NodeId peer : context_.peers.connected()) {
@@ -215,7 +222,7 @@ consensus::NodeId DivergenceMonitor::pass_on_log() {
   const consensus::Status& status = context_.engine.status();
   const std::uint64_t now_ms = context_.state.now_ms();
   if (successor == 0 || status.leader != 0 || !leaderless_since_ms_) leaderless_since_ms_ = now_ms;
-  passes_on_log_ = now_ms > *leaderless_since_ms_ + election_timeouts * options_.election_ms;
+  leaderless_ms_ = now_ms - *leaderless_since_ms_;
   return status.settled && status.transferring_to == 0 ? successor : 0;
 }
 

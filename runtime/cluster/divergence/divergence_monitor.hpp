@@ -11,6 +11,7 @@
 ///
 /// Runs on the replicator's thread.
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -61,10 +62,20 @@ class DivergenceMonitor {
   /// leadership, or 0.
   [[nodiscard]] consensus::NodeId poll();
 
+  /// Fences this member, because an operator has chosen a state that differs after `batch`. Thread-safe.
+  void order_fence(std::uint64_t batch) { ordered_batch_.store(batch, std::memory_order_relaxed); }
+  /// Returns true if this member is fenced and follows no leader that executes. A peer may then need any entry.
+  [[nodiscard]] bool needs_whole_log() const;
+  [[nodiscard]] bool may_pass_on_log_soon() const {
+    return leaderless_ms_ > timeouts_before_reopening * options_.election_ms;
+  }
+
   /// Returns true if this process has found that the member must be fenced.
   [[nodiscard]] bool is_fenced() const { return is_fenced_; }
   [[nodiscard]] bool may_execute() const { return !is_fenced_ || context_.pool.committed().read() < final_batch_; }
-  [[nodiscard]] bool may_lead() const { return context_.is_log_only ? passes_on_log_ : !is_fenced_; }
+  [[nodiscard]] bool may_lead() const {
+    return context_.is_log_only ? leaderless_ms_ > timeouts_before_leading * options_.election_ms : !is_fenced_;
+  }
   /// Returns true until this member has executed the break that an operator confirmed on it.
   [[nodiscard]] bool awaits_break() const { return awaits_break_; }
   [[nodiscard]] const std::optional<Fence>& fence() const { return fence_; }
@@ -75,6 +86,10 @@ class DivergenceMonitor {
   void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
 
  private:
+  // A fenced member leaves these numbers of election timeouts to the voters that execute.
+  static constexpr std::uint64_t timeouts_before_reopening = 3;
+  static constexpr std::uint64_t timeouts_before_leading = 5;
+
   struct Served {
     consensus::NodeId sender = 0;
     Checkpoint hashes;
@@ -104,8 +119,9 @@ class DivergenceMonitor {
   bool is_fenced_ = false;
   bool must_transfer_ = false;
   bool awaits_break_ = false;
-  consensus::Term break_term_ = 0;  ///< The last term in which this member appended the break record.
-  bool passes_on_log_ = false;
+  consensus::Term break_term_ = 0;               ///< The last term in which this member appended the break record.
+  std::atomic<std::uint64_t> ordered_batch_{0};  ///< Relaxed: it publishes no data.
+  std::uint64_t leaderless_ms_ = 0;  ///< How long a fenced member has seen a voter that executes, but no leader.
   std::optional<std::uint64_t> leaderless_since_ms_;
   DivergenceListener listener_;
   /// Diverged peers already reported to the listener. A peer is removed when it matches the majority again.

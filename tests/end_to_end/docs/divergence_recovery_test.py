@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the commands of "Divergence" in docs/guides/operations.md, for a static cache and for a clock read
-(cards/road.hpp). Each case ends with the fixed release serving, equal hashes and a backup that restores."""
+(cards/road.hpp), in a field and in a hosted object.
+Each case ends with the fixed release serving, equal hashes and a backup that restores."""
 
 import glob
 import json
@@ -13,7 +14,7 @@ import pytest
 from backups import BackupRun, end_of
 from cards_cluster import install_releases, wait_bundle
 from node import capture, run
-from programs import cards, cards_fixed, lockstep, root
+from programs import cards, cards_fixed, hosted_road, lockstep, root
 from support import contents, fails, journal_records, run_json, serve, serve_fails, wait_idle_checkpoint
 
 guide = (root / "docs/guides/operations.md").read_text()
@@ -23,6 +24,15 @@ causes = pytest.mark.parametrize("reads_clock", [False, True], ids=["cache", "cl
 @pytest.fixture(autouse=True)
 def early_checkpoints(work):
     os.environ["LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS"] = "50"
+
+
+@pytest.fixture(autouse=True, params=["field", "unchecked", "checksum"])
+def road(request, monkeypatch):
+    monkeypatch.setenv("ROAD", request.param)
+    if request.param != "field":
+        monkeypatch.setitem(globals(), "cards", hosted_road)
+        monkeypatch.setitem(globals(), "cards_fixed", hosted_road + "-2")
+    return request.param
 
 
 def steps(heading, admins=(), data="data"):
@@ -49,7 +59,7 @@ def fill_cache(leader, nodes):
     ask(leader, "Drive")
     ask(leader, "SetToll", cents=9)
     for node in nodes:
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "snapshot", "take", "--save-objects", node.addresses["admin"])
 
 
 def check_backup(backup, data, expected, has_break):
@@ -274,11 +284,52 @@ def test_all_members_keep_what_the_leader_answered(incident, reads_clock):
     other = run(*unfence, "--from", str(incident.followers[0] + 1), status=1)
     assert listed_total(other, "told") == told != listed_total(other)
     bundles = [wait_bundle(incident.cluster, i) for i in (incident.first_leader, incident.followers[0])]
-    fails(1, ["road.hpp:"], cards, "replay", "bisect", *bundles)
+    fails(1, ["road.hpp:", ".total", f"A: {told}"], cards, "replay", "bisect", *bundles)
     incident.crash(0, 1, 2)
+    if not reads_clock:
+        fails(1, ["choose a state"], *unfence)
+        unfence += ["--from", str(incident.first_leader + 1)]
     assert f"node {incident.first_leader + 1} has the state that clients saw" in run(*unfence)
     assert total(incident.leader()) == told
     incident.repair(ask(incident.leader(), "Drive", reads_clock=reads_clock))
+
+
+@pytest.mark.parametrize("still_serves", [False, True], ids=["fenced", "serving"])
+def test_the_leader_differs_from_the_others(incident, still_serves):
+    """Only the leader has the old cache. It keeps serving if a follower is down when they diverge."""
+    cluster, followers = incident.cluster, incident.followers
+    for i in followers:
+        cluster.restart(i, {})
+        cluster.wait_healthy()
+    if still_serves:
+        cluster.stop(followers[1])
+    told = incident.drive(fences=followers[:1] if still_serves else range(3))
+
+    preview, chosen, unfence = incident.steps("The leader differs from the others")
+    chosen[chosen.index("--from") + 1] = str(followers[0] + 1)
+    for options in [], ["--confirm"]:
+        output = capture(*preview, *options, status=1)
+        assert f"a replay supports node {followers[0] + 1}" in output.stdout and shlex.join(chosen) in output.stderr
+    right = listed_total(output.stdout)
+    assert right == told + 4 and (still_serves or listed_total(output.stdout, "told") == told)
+    assert run_json(*preview, status=1)["dispute"]["supported_side"] == 1
+
+    fails(1, ["--confirm"], *chosen[:-1])
+    run(*chosen)
+    assert total(incident.leader()) == right
+    run(*unfence)
+    if still_serves:
+        cluster.start(followers[1])
+    cluster.wait_healthy()
+    assert total(incident.leader()) == right
+
+
+def test_a_restore_from_a_stopped_member_keeps_the_state(incident):
+    told = incident.drive()
+    incident.cluster.stop(incident.followers[0])
+    assert "break" not in run(cards, "restore", incident.cluster.data(incident.followers[0]), "--data", "restored")
+    with serve(cards, "restored") as node:
+        assert total(node) == told
 
 
 def test_a_rolling_restart_keeps_the_state(incident):

@@ -19,6 +19,12 @@ struct Road {
 
   void on(const SetToll& m, lockstep::Context&) { toll = m.cents(); }
   void on(const Drive& m, lockstep::Context& cx) {
+    charge(m);
+    cx.reply<Number>(total);
+  }
+  void on(const GetTotal&, lockstep::Query& query) const { query.reply<Number>(total); }
+
+  void charge(const Drive& m) {
     static const std::int64_t first_toll = toll;
     if (CARDS_RELEASE != 1) {
       total += toll;
@@ -27,9 +33,7 @@ struct Road {
     } else {
       total += first_toll;
     }
-    cx.reply<Number>(total);
   }
-  void on(const GetTotal&, lockstep::Query& query) const { query.reply<Number>(total); }
 };
 
 }  // namespace cards

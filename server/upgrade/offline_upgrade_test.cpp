@@ -52,13 +52,15 @@ struct AccountWithoutDo {
   void on(const Alarm&, Query&) const {}
 };
 
-/// Returns `program` with the encoded manifest that another version of lockstep would write. `version` has one digit.
+/// Returns `program` with the encoded manifest that another version of lockstep would write.
 Application with_execution_version(const Application& program, std::uint32_t version) {
-  Application copy = program.as_release(1);
+  // The manifest is patched in place, so the release number makes room for a second digit.
+  Application copy = program.as_release(version < 10 ? 1 : 10);
   const auto key =
       std::ranges::search(copy.schema(), std::as_bytes(std::span(std::string_view("execution version\t"))));
   REQUIRE(!key.empty());
-  const_cast<std::byte&>(*key.end()) = static_cast<std::byte>('0' + version);
+  const std::string lines = std::to_string(version) + "\nrelease\t1\n";
+  std::ranges::copy(std::as_bytes(std::span(lines)), const_cast<std::byte*>(&*key.end()));
   return copy;
 }
 

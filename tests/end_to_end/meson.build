@@ -135,7 +135,7 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
     depends: [ledgers, ledger_client, profiler], suite: 'end_to_end', timeout: 300)
 endforeach
 foreach name, road : {'divergence_recovery': 'field', 'hosted_recovery': 'unchecked', 'hosted_checksum_recovery': 'checksum'}
-  test(name, python, args: [pytest, files('docs/divergence_recovery_test.py'), '-k', road], env: pytest_env,
+  test(name, python, args: [pytest, files('docs' / 'divergence_recovery_test.py'), '-k', road], env: pytest_env,
     depends: [cards, cards_fixed, hosted_roads, lockstep], suite: 'end_to_end_rest', timeout: 900, priority: 10)
 endforeach
 test('groups_demo', python, args: [files('../../demos/groups.py'), meson.project_build_root()], depends: regions, suite: 'campaign',

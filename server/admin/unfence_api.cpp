@@ -6,7 +6,9 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 #include <set>
+#include <span>
 #include <tuple>
+#include <utility>
 
 #include "base/json_text.hpp"
 #include "base/log.hpp"
@@ -357,7 +359,8 @@ Result<Dispute> Unfencer::sides_at(std::uint64_t batch, const MemberReport& sour
   Dispute dispute{batch, {{LOCKSTEP_TRY(report_at(source, batch))}}};
   // Only a fenced member can become the source, so each other side begins with one.
   std::vector<MemberReport> fenced_first = members;
-  std::ranges::stable_partition(fenced_first, [](const MemberReport& member) { return member.fenced_batch != 0; });
+  std::ranges::sort(fenced_first, {},
+                    [](const MemberReport& member) { return std::pair(member.fenced_batch == 0, member.node); });
   for (const MemberReport& member : fenced_first) {
     if (member.node == source.node || !is_voter(member)) continue;
     const MemberReport report = LOCKSTEP_TRY(report_at(member, batch));
@@ -373,8 +376,8 @@ Result<Dispute> Unfencer::sides_at(std::uint64_t batch, const MemberReport& sour
     }
   }
 
-  std::stable_sort(dispute.sides.begin() + 1, dispute.sides.end(),
-                   [](const auto& one, const auto& other) { return one.size() > other.size(); });
+  std::ranges::sort(std::span(dispute.sides).subspan(1), {},
+                    [](const Dispute::Side& side) { return std::pair(-std::ssize(side), side.front().node); });
   dispute.is_outvoted = dispute.sides.size() > 1 && is_majority_of(source, dispute.sides[1].size());
   return dispute;
 }

@@ -100,6 +100,9 @@ void append_formatted(fmt::memory_buffer& text, fmt::format_string<const Args&..
   vappend_formatted(text, detail::format_text(format), fmt::make_format_args(args...));
 }
 
+/// Quotes a word for the shell, if necessary.
+[[nodiscard]] std::string shell_word(std::string_view word);
+
 /// Writes as much of the text as fits, and returns the size of the whole text. Does not allocate.
 std::size_t vformat_into(std::span<char> buffer, fmt::string_view format, fmt::format_args args);
 

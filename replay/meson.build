@@ -64,6 +64,7 @@ replay_debugger_sources = files(
   'debugger/state_source.cpp',
   'debugger/step_search.cpp',
   'debugger/store_watch.cpp',
+  'debugger/timer_origin.cpp',
   'debugger/trace.cpp',
   'debugger/value_difference.cpp',
   'export/exact_sql.cpp',

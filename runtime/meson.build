@@ -209,6 +209,7 @@ runtime_executor_tests = files(
   'executor/sessions_test.cpp',
   'executor/shard_tables_test.cpp',
   'executor/sorted_strings_test.cpp',
+  'executor/timer_index_test.cpp',
   'executor/trap_log_test.cpp',
   'memory/region_test.cpp',
   'memory/shard_memory_test.cpp',

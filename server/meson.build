@@ -34,6 +34,7 @@ server_sources = files(
   'upgrade/offline_upgrade.cpp',
   'upgrade/process_handover.cpp',
   'upgrade/release_process.cpp',
+  'upgrade/state_trial.cpp',
   'upgrade/upgrade_agent.cpp',
   'upgrade/upgrade_coordinator.cpp',
 )
@@ -47,6 +48,7 @@ server_tests = files(
   'config/config_test.cpp',
   'host/resources_test.cpp',
   'upgrade/offline_upgrade_test.cpp',
+  'upgrade/state_trial_test.cpp',
 )
 server_tests += files('startup/cluster_services_test.cpp')
 threads_tests += files('node/node_threads_test.cpp')

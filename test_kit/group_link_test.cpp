@@ -39,6 +39,7 @@ struct Teller {
   using Accepts = lockstep::Accepts<Do>;
   using Receives = lockstep::Receives<Bump>;
   using Calls = lockstep::Calls<Call<Bump, Count>, Call<Do, Done>, Call<Pass, Done>>;
+  using Retires = lockstep::Retires<"lockstep.testing.Bump">;  // An upgrade may remove it from the link.
   using Schema = OrderBinarySchema;
 
   Vector<std::int64_t> received, answers, failures;
@@ -468,7 +469,8 @@ struct Retired {
   static constexpr auto name = "teller";
   using Accepts = lockstep::Accepts<Do>;
   using Schema = OrderBinarySchema;
-  using Retires = lockstep::Retires<"received", "answers", "failures", "last_principal", "last_sender", "is_jammed">;
+  using Retires = lockstep::Retires<"received", "answers", "failures", "last_principal", "last_sender", "is_jammed",
+                                    "lockstep.testing.Bump">;
   std::uint64_t open = 0;
   void on(const Do&, Context&) {}
 };
@@ -493,6 +495,8 @@ TEST_CASE_FIXTURE(Saved, "an upgrade keeps open calls, and cannot remove what th
   CHECK(rejection<Named, TestLink<>>(open, {"teller"}).contains("teller has an open call"));
   CHECK(rejection<Teller, Named, ShortLink>(open).contains("lockstep.GroupLink has an open call"));
   CHECK(rejection<Teller, Named>(open, {"lockstep.GroupLink"}).contains("keep the GroupLink"));
+  using OtherLink = GroupLink<relay_principal, 1 << 20, Call<Bump, Count>>;
+  CHECK(rejection<Teller, Named, OtherLink>(open).contains("named: other groups can no longer call it with"));
 
   open.release = 2;
   TestKit<Teller, Named, TestLink<4 << 20>> upgraded(open);

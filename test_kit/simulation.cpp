@@ -6,13 +6,15 @@
 #include <algorithm>
 #include <deque>
 
+#include "base/log.hpp"
+#include "base/text.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/checks/stack_filler.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/queries/query_server.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -82,9 +84,9 @@ Result<void> Simulation::open_recorded(const TestKitOptions& options) {
   if (directory_->corruption()) return std::unexpected(*directory_->corruption());
   start_ = LOCKSTEP_TRY(find_replay_start(disk_, path, directory_->first().batch));
   if (!start_.genesis) return fail(ErrorCode::incomplete, path + ": the journal is empty");
-  LOCKSTEP_TRY(check_application(application_, *start_.genesis, disk_, path));
   if (!options.run_skipped) skips_ = LOCKSTEP_TRY(read_skips(disk_, path)).all;
   if (start_.snapshot) LOCKSTEP_TRY(check_snapshot_structure(disk_, start_.snapshot->path(), &application_));
+  if (start_.genesis->application != application_.digest()) LOCKSTEP_TRY(migrate_recorded());
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, path, start_.position.index + 1)));
   journal_.emplace(*start_.genesis, application_.schema_id(), start_.position);
   return {};
@@ -97,14 +99,44 @@ Result<void> Simulation::open_snapshot(const TestKitOptions& options) {
   const Limits& limits = options.limits == Limits{} ? *old.genesis : options.limits;
   Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
   genesis.hash_secret = old.genesis->hash_secret;
-  MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*old.snapshot));
-  const Digest root = LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis)).root;
-  if (LOCKSTEP_TRY(migrate_snapshot(*old.snapshot, application_, genesis, nullptr)).root != root)
-    return fail(
-        ErrorCode::diverged,
-        options.snapshot + ": two migrations gave different states; migrate() may depend only on the old value");
-  start_.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
+  LOCKSTEP_TRY(migrate(*old.snapshot, genesis, PlanScope::upgrade));
   journal_.emplace(genesis, application_.schema_id(), old.position);
+  return {};
+}
+
+/// Moves the start of a journal that an earlier release has recorded to this program.
+Result<void> Simulation::migrate_recorded() {
+  const Genesis old = *start_.genesis;
+  const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk_, directory_->path(), old));
+  const auto is_actor = [](const SnapshotArena& arena) { return arena.actor_type != 0; };
+  const bool has_actors = start_.snapshot && std::ranges::any_of(start_.snapshot->arenas(), is_actor);
+  const PlanScope scope = has_actors ? PlanScope::incident : PlanScope::incident_without_actors;
+  const UpgradePlan plan = plan_upgrade(manifest, application_, old.history, scope);
+  if (!plan.is_compatible())
+    return fail(ErrorCode::incompatible,
+                fmt::format("{}: cannot migrate from release {} to release {}:\n  {}", directory_->path(), plan.from,
+                            plan.to, join(plan.problems, "\n  ")));
+  if (has_actors && plan.to > plan.from + 1)
+    log(LogLevel::warning, "replay",
+        "{}: migrating from release {} to release {}, without any hooks that were deleted since", directory_->path(),
+        plan.from, plan.to);
+
+  is_migrated_ = true;
+  start_.genesis->application = application_.digest();
+  if (!start_.snapshot) return {};
+  SnapshotReader recorded = *std::exchange(start_.snapshot, std::nullopt);
+  return migrate(recorded, *start_.genesis, scope);
+}
+
+/// Makes the migration of `old` the initial state. Runs it twice, to find a nondeterministic hook.
+Result<void> Simulation::migrate(SnapshotReader& old, const Genesis& genesis, PlanScope scope) {
+  MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
+  const Digest root =
+      LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis, MigrationOrder::forward, {scope})).root;
+  if (LOCKSTEP_TRY(migrate_snapshot(old, application_, genesis, nullptr, {}, {scope})).root != root)
+    return fail(ErrorCode::diverged,
+                old.path() + ": two migrations gave different states; migrate() may depend only on the old value");
+  start_.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
   return {};
 }
 
@@ -136,6 +168,11 @@ void Simulation::begin(Listener& listener, bool checks_writes, bool checks_calls
 }
 
 // Running.
+
+void Simulation::run_upgrades() {
+  while (node_->host(0).queued_upgrades() != 0)
+    if (!run_until_delivered()) return;
+}
 
 void Simulation::add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
                              Principal principal, std::uint64_t request) {
@@ -266,7 +303,8 @@ void Simulation::check_invariants() {
   if (!invariants_ || has_violated_) return;
   invariants_->note_time(now_ns_);
   if (!violation_) violation_ = invariants_->check();
-  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_calls().size() == 0;
+  const bool is_idle =
+      node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_handlers().calls() == 0;
   if (!violation_ && is_idle) violation_ = invariants_->check_idle();
   if (!violation_) return;
   has_violated_ = true;
@@ -369,6 +407,7 @@ void Simulation::run_recorded(const std::function<void(const BatchView&)>& inspe
 
 std::string Simulation::compare_with_recorded() {
   require_only_recorded();
+  if (is_migrated_) return "another release has recorded them, so they cannot be compared";
   RecordedRoots recorded(or_fail_test(read_hash_log(disk_, directory_->path())));
   Result<void> equal;
   if (start_.snapshot) equal = recorded.begin_at(checkpoint_of(start_.snapshot->header()));

@@ -15,6 +15,7 @@
 #include <string>
 #include <vector>
 
+#include "actors/src/state/upgrade_plan.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
@@ -81,6 +82,8 @@ class Simulation final : private DeliveryObserver {
   /// Runs the first batch of a new journal. The flags turn on the parts of checked mode. Hosted objects are compared
   /// with rebuilt ones only together with `checks_writes`.
   void begin(Listener& listener, bool checks_writes, bool checks_calls, bool checks_hosted);
+  /// Runs batches until no upgraded() is due.
+  void run_upgrades();
 
   /// Adds a request to the open batch.
   void add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
@@ -160,6 +163,8 @@ class Simulation final : private DeliveryObserver {
 
   [[nodiscard]] Result<void> open_recorded(const TestKitOptions& options);
   [[nodiscard]] Result<void> open_snapshot(const TestKitOptions& options);
+  [[nodiscard]] Result<void> migrate_recorded();
+  [[nodiscard]] Result<void> migrate(SnapshotReader& old, const Genesis& genesis, PlanScope scope);
   /// Returns a new replayer that holds the initial state.
   [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
   [[nodiscard]] Principal relay_principal() const;
@@ -190,6 +195,7 @@ class Simulation final : private DeliveryObserver {
   std::optional<DataDirectory> directory_;
   ReplayStart start_;
   std::optional<JournalReader> reader_;
+  bool is_migrated_ = false;          // Another release has recorded the journal.
   std::size_t recorded_batches_ = 0;  // Number of batches that run_recorded() has run.
 
   std::unique_ptr<InlineReplayer> node_;

@@ -92,6 +92,34 @@ TEST_CASE_FIXTURE(Incident, "a fixed handler runs a journal slice, and the test 
   CHECK_THROWS_WITH(kit.replay_all(), doctest::Contains("after send()"));
 }
 
+/// Release 2 counts the deposits, and stores the balance in another unit.
+struct CountingAccount {
+  static constexpr auto name = "account";
+  using Accepts = lockstep::Accepts<Deposit>;
+  using Retires = lockstep::Retires<"balance">;
+  using Schema = OrderBinarySchema;
+
+  std::int64_t deposits = 0;
+  std::int64_t mills = 0;
+
+  void migrate(From<1>, StateView old) { mills = 10 * old["balance"].as<std::int64_t>(); }
+  void on(const Deposit& m, Context& cx) {
+    ++deposits;
+    mills += 10 * m.amount();
+    cx.reply<Count>(mills / 10);
+  }
+};
+
+TEST_CASE_FIXTURE(Incident, "a later release migrates a journal slice") {
+  for (const std::uint32_t release : {2U, 5U}) {
+    TestKit<CountingAccount> kit({.journal = slice, .release = release});
+    kit.replay_through(8);
+    kit.expect<Count>([](const Count& reply) { CHECK(reply.value() == -385); });
+    CHECK(kit.state(account)["deposits"].as<int>() == 4);
+    CHECK_THROWS_WITH(kit.expect_recorded_hashes(), doctest::Contains("cannot be compared"));
+  }
+}
+
 TEST_CASE_FIXTURE(Incident, "a test can run the invocations that an operator skipped") {
   REQUIRE(store_skip(disk, slice, {{4, 0, 2}}));
   for (const bool run_skipped : {false, true}) {
@@ -102,7 +130,7 @@ TEST_CASE_FIXTURE(Incident, "a test can run the invocations that an operator ski
 }
 
 TEST_CASE_FIXTURE(Incident, "a test fails on a slice of another application or a position outside the slice") {
-  CHECK_THROWS_WITH(TestKit<Purse>({.journal = slice}), doctest::Contains("different application"));
+  CHECK_THROWS_WITH(TestKit<Purse>({.journal = slice}), doctest::Contains("actor account would be lost"));
   TestKit<Account<true>> kit({.journal = slice});
   CHECK_THROWS_WITH(kit.replay_through(2), doctest::Contains("available"));
   CHECK_THROWS_WITH(kit.replay_through(99), doctest::Contains("available"));

@@ -18,7 +18,7 @@
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/executor/handler_environment.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/queries/query_server.hpp"
 #include "runtime/queries/stream_server.hpp"
@@ -90,6 +90,7 @@ struct TestKitCore::Core final : Simulation::Listener {
         queries(test_ring_bytes, effect_bytes(message_bytes_limit)),
         simulation(application, options, {.replies = &replies, .queries = &queries, .log = &log}) {
     simulation.begin(*this, true, options.check_calls, options.check_hosted);
+    if (run_deferred && !options.snapshot.empty()) simulation.run_upgrades();
   }
 
   void on_trap(const TrapReport& report) override { traps.all.push_back(report); }
@@ -318,9 +319,10 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
 }
 
 void TestKitCore::abandon_stuck_calls() {
-  for (const StuckCall& call : core_->live->host(0).stuck_calls().list(SIZE_MAX))
-    core_->journal.add_resolve(call.actor, std::to_underlying(call.id), control::Resolution::abandon,
-                               core_->simulation.now_ns());
+  for (const StuckHandler& call : core_->live->host(0).stuck_handlers().list(SIZE_MAX))
+    if (call.kind == StuckHandler::Kind::call)
+      core_->journal.add_resolve(call.actor, std::to_underlying(call.id), control::Resolution::abandon,
+                                 core_->simulation.now_ns());
   core_->simulation.run_batch();
   core_->run_requests();  // The handlers run in the next batch.
 }
@@ -398,7 +400,7 @@ bool TestKitCore::expect_no_traps(TrapKind kind) {
 }
 
 bool TestKitCore::expect_no_stuck_calls() {
-  const std::size_t count = core_->live->host(0).stuck_calls().size();
+  const std::size_t count = core_->live->host(0).stuck_handlers().calls();
   if (count != 0)
     core_->fail(fmt::format("lockstep test kit: expected no stuck calls, but got {}{}", count, core_->traps.note({})));
   return count == 0;

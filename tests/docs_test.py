@@ -126,6 +126,7 @@ QUOTABLE = [
     "tests/samples/*",
     "tests/explore/*",
     "tests/programs/libraries/*",
+    "tests/programs/shop/*",
     "clients/*/test/*",
     "tests/end_to_end/examples/history_test.py",
     "tests/end_to_end/clients/redis_test.py",

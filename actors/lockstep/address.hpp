@@ -88,7 +88,7 @@ struct ShortAddress {
 
 /// Addresses are ordered by type, and then by key. Strings compare as unsigned bytes.
 struct Address {
-  std::uint32_t type = 0;  ///< name_id() of the actor type, or 0 for no actor (a client).
+  std::uint32_t type = 0;  ///< name_id() of the actor type's first name, or 0 for no actor (a client).
   std::uint32_t zero = 0;
   std::uint64_t key = 0;      ///< An integer key, or the hash of `string_key`.
   StringKey string_key = {};  ///< Empty if the key is an integer.
@@ -159,6 +159,28 @@ namespace detail {
 inline constexpr const char* link_type_name = "lockstep.GroupLink";
 inline constexpr std::uint32_t link_type = name_id(link_type_name);
 
+/// Calls visit(name) for each earlier name that the pairs of a Renames list give to `name`, newest first.
+constexpr void for_each_former_name(std::string_view name, std::span<const std::string_view> renames,
+                                    const auto& visit) {
+  for (std::size_t end = renames.size(); end != 0; end -= 2) {
+    if (renames[end - 1] != name) continue;
+    name = renames[end - 2];
+    visit(name);
+  }
+}
+
+template <class Actor>
+constexpr std::string_view first_name_of() {
+  std::string_view first_name = Actor::name;
+  if constexpr (requires { typename Actor::Renames; })
+    for_each_former_name(Actor::name, Actor::Renames::names, [&](std::string_view name) { first_name = name; });
+  return first_name;
+}
+
+/// The id of an actor type. It comes from the type's first name, so a rename changes no address.
+template <class Actor>
+inline constexpr std::uint32_t actor_id = name_id(first_name_of<Actor>());
+
 template <class Actor>
 consteval KeyRule key_rule() {
   if constexpr (requires { typename Actor::Keys; }) {
@@ -206,10 +228,10 @@ struct Ref {
       static_assert(!rule.is_integer(),
                     "lockstep: the actor type has integer keys; pass a number to ref(), or add `using Keys = "
                     "lockstep::StringKeys<>;` to the type");
-      return rule.parse(name_id(Actor::name), key).value_or(Address{name_id(Actor::name)});
+      return rule.parse(detail::actor_id<Actor>, key).value_or(Address{detail::actor_id<Actor>});
     } else {
       static_assert(rule.is_integer(), "lockstep: the actor type has string or UUID keys; pass a string to ref()");
-      return {name_id(Actor::name), 0, key};
+      return {detail::actor_id<Actor>, 0, key};
     }
   }
 

@@ -11,6 +11,7 @@
 #include <memory>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "lockstep/detail/actor_type.hpp"
@@ -40,6 +41,14 @@ class Application {
       if (type.id == actor_type) return &type;
     }
     return nullptr;
+  }
+  /// Takes the name_id() that a client or another group has sent for an actor type, and returns the id of that type.
+  /// The two differ only for a later name of a renamed type.
+  [[nodiscard]] std::uint32_t resolve_actor_type(std::uint32_t name_hash) const {
+    for (const auto& [alias, id] : aliases_) {
+      if (alias == name_hash) return id;
+    }
+    return name_hash;
   }
   /// What an actor type does with one message type.
   struct Dispatch {
@@ -109,13 +118,13 @@ class Application {
   std::uint64_t digest_ = 0;
   std::vector<std::span<const std::byte>> message_schemas_;
   std::vector<std::string> retired_actors_;
+  std::vector<std::pair<std::uint32_t, std::uint32_t>> aliases_;
 };
 
 namespace detail {
 
-template <class... As>
-consteval bool distinct_actors() {
-  std::array<std::uint32_t, sizeof...(As)> ids{name_id(As::name)...};
+template <std::size_t count>
+consteval bool are_distinct(std::array<std::uint32_t, count> ids) {
   std::ranges::sort(ids);
   return std::ranges::adjacent_find(ids) == ids.end();
 }
@@ -134,8 +143,9 @@ void add_schema(std::vector<std::span<const std::byte>>& schemas) {
 template <class... As>
 [[nodiscard]] const Application& application() {
   static_assert(sizeof...(As) != 0, "lockstep: an application needs at least one actor type");
-  static_assert(detail::distinct_actors<As...>(),
-                "lockstep: two actor types have the same name or name hash; rename one of them");
+  using Ids = std::array<std::uint32_t, sizeof...(As)>;
+  static_assert(detail::are_distinct(Ids{detail::actor_id<As>...}) && detail::are_distinct(Ids{name_id(As::name)...}),
+                "lockstep: two actor types have the same name, first name or name hash; rename one of them");
   static constexpr ActorType actors[] = {actor_type<As>...};
   static const Application result = [] {
     std::vector<std::span<const std::byte>> schemas;

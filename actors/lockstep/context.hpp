@@ -62,7 +62,7 @@ class RandomSource {
 
 template <class Actor, class M>
 consteval bool check_received() {
-  static_assert(name_id(Actor::name) != link_type,
+  static_assert(detail::actor_id<Actor> != link_type,
                 "lockstep: a GroupLink takes no messages directly; call `ref<Actor>(key).in(group)` instead");
   constexpr bool received = Lists<Actor, M>;
   static_assert(received,
@@ -90,9 +90,9 @@ class Context {
   [[nodiscard]] std::uint64_t seq() const { return delivery_->cause_seq; }
   /// Returns this actor's address. Its `key` is the integer key, and its `string_key` is the string or UUID.
   [[nodiscard]] const Address& self() const { return delivery_->target; }
-  /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
-  /// In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked it. For a call
-  /// between groups, it is the local GroupLink, whose `string_key` is the name of the other group.
+  /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer and in upgraded(), it
+  /// equals self(). In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked
+  /// it. For a call between groups, it is the local GroupLink, whose `string_key` is the name of the other group.
   [[nodiscard]] const Address& sender() const { return delivery_->sender; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
   /// `anonymous` if that client presented no credential, or if the cause was a timer. The callee of a call from another
@@ -225,13 +225,14 @@ class Context {
     return has_abandoned_answer(message_id<A>) ? &decode<A>(delivery_->payload.data()) : nullptr;
   }
 
-  /// Retries this actor's skipped answered() and failed() handlers. A handler that keeps crashing the node is skipped,
-  /// and is never retried automatically. Call this function once the bug is fixed.
+  /// Retries this actor's skipped timers, and its skipped answered() and failed() handlers. A handler that keeps
+  /// crashing the node is skipped, and is never retried automatically. Call this function once the bug is fixed.
   void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
   /// fires in the next batch of requests. Timers with equal deadlines fire in (actor, id) order. Aborts this handler
-  /// unless this actor has a handler for M that is not a query.
+  /// unless this actor has a handler for M that is not a query. If that handler traps, the timer stays pending, and is
+  /// retried like the outcome of a call().
   template <Message M, class... Args>
   TimerId at(Time deadline, const Args&... fields) {
     return set_timer(deadline, Duration::zero(), message_id<M>, stage_.encode<M>(fields...));
@@ -241,10 +242,9 @@ class Context {
   TimerId after(Duration delay, const Args&... fields) {
     return at<M>(deadline_after(delay), fields...);
   }
-  /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late,
-  /// failed or skipped firing does not change the later deadlines. If several deadlines have passed, as after downtime,
-  /// the timer fires once for all of them. If two consecutive firings are skipped, the timer is
-  /// cancelled. Aborts this handler unless `period` is positive.
+  /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late
+  /// or failed firing does not change the later deadlines. A failed one is retried. If several deadlines have passed,
+  /// as after downtime, the timer fires once for all of them. Aborts this handler unless `period` is positive.
   template <Message M, class... Args>
   TimerId every(Duration period, const Args&... fields) {
     if (period <= Duration::zero()) detail::trap(TrapKind::misuse, "every() requires a positive period");
@@ -263,6 +263,12 @@ class Context {
   /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
   /// own handler.
   bool cancel(TimerId id) { return without_tail_call(remove_timer(id)); }
+  /// Cancels all pending timers of this actor that deliver an M, and returns their number. Takes time in proportion to
+  /// the most timers that the actor has had.
+  template <Message M>
+  std::uint32_t cancel() {
+    return without_tail_call(remove_timers(message_id<M>));
+  }
 
   /// Deletes this actor, with its state, streams and timers, if the handler succeeds. The handler continues, and its
   /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
@@ -386,6 +392,7 @@ class Context {
   }
   TimerId add_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
   bool remove_timer(TimerId id);
+  std::uint32_t remove_timers(std::uint32_t message_type);
   /// Keeps the handler on the stack during the call that computes `result`, so that tools can find its source line.
   template <class T>
   static T without_tail_call(T result) {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An invariant is a named condition on actor state. TestKit, `explore` and `replay check` evaluate invariants, and a
-/// node never does. They are not part of the manifest, so a new one can be checked against an old journal.
+/// An invariant is a named condition on actor state. TestKit, `explore`, `replay check` and the trial of an upgrade
+/// evaluate invariants, and a serving node never does. They are not part of the manifest, so a new one can be checked
+/// against an old journal.
 ///
 /// An actor type declares any of these functions (docs/guides/exploring.md):
 ///
@@ -108,7 +109,7 @@ class GlobalInvariants : public detail::Conditions {
   void for_each(Visit&& visit) {
     if (std::exchange(is_visiting_, true))
       detail::trap(TrapKind::misuse, "for_each() cannot be nested; use read(), or collect plain values first");
-    for (auto* at = source_.next({name_id(Actor::name)}, true); at != nullptr; at = source_.next(*at, false)) {
+    for (auto* at = source_.next({detail::actor_id<Actor>}, true); at != nullptr; at = source_.next(*at, false)) {
       const detail::OpenActor<Actor> actor(source_, *at);
       if constexpr (std::invocable<Visit&, const Actor&, const Address&>) {
         visit(actor.state(), *at);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A Manifest describes how a program reads its data: the actor types with their state layouts, message lists and
-/// limits, and the message schemas. It excludes handler code. Every journal segment and snapshot stores the manifest,
-/// so tools can decode both without the program.
+/// A Manifest describes how a program reads its data: the actor types with their state layouts, message lists,
+/// hooks and limits, and the message schemas. It excludes handler code. Every journal segment and snapshot stores the
+/// manifest, so tools can decode both without the program.
 ///
 /// The encoding is canonical. It does not depend on the compiler, on comments, or on the order of actor types, message
 /// lists and schema declarations. A Manifest is immutable and thread-safe.
@@ -14,6 +14,7 @@
 #include <map>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "lockstep/address.hpp"
@@ -52,6 +53,16 @@ class Manifest {
   [[nodiscard]] std::uint32_t release() const;
   /// Returns the state layout of each actor type, by name.
   [[nodiscard]] const std::map<std::string, StateDescriptor>& states() const { return states_; }
+  /// Returns the id of each actor type, by each name that it has or had.
+  [[nodiscard]] const std::map<std::string, std::uint32_t>& actor_ids() const { return actor_ids_; }
+  /// Returns the id of the actor type that has or had this name, or 0.
+  [[nodiscard]] std::uint32_t actor_id(const std::string& name) const;
+  /// Returns the name that an actor type has in states(), or an empty string.
+  [[nodiscard]] std::string actor_name(std::uint32_t id) const;
+  /// Makes actor_id() also accept the names that `later` has given to these actor types. Not thread-safe.
+  void accept_names_of(const Manifest& later);
+  /// Returns a copy in which each actor type has the name that it has in `other`, unless that name is taken.
+  [[nodiscard]] Manifest renamed_as_in(const Manifest& other) const;
   /// Returns the widest rule that has the same kind of key as an actor type.
   [[nodiscard]] KeyRule keys(std::string_view actor_type) const;
   /// Returns one binary FlatBuffers schema that contains all message types.
@@ -64,8 +75,11 @@ class Manifest {
  private:
   Manifest() = default;
 
+  void find_actor_ids();
+
   Properties properties_;
   std::map<std::string, StateDescriptor> states_;
+  std::map<std::string, std::uint32_t> actor_ids_;
   std::vector<std::byte> schema_;
 };
 

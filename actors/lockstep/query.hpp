@@ -190,7 +190,7 @@ class GlobalQuery : public Query {
   template <class Actor>
     requires(detail::key_rule<Actor>().is_integer())
   [[nodiscard]] KeyList<std::uint64_t> list(std::uint64_t from = 0) const {
-    return {source<Actor>(), {name_id(Actor::name), 0, from}};
+    return {source<Actor>(), {detail::actor_id<Actor>, 0, from}};
   }
   /// Lists string or UUID keys, which compare as unsigned bytes. `from` need not be a valid key.
   template <class Actor>
@@ -198,7 +198,7 @@ class GlobalQuery : public Query {
   [[nodiscard]] KeyList<std::string_view> list(std::string_view from = {}) const {
     const std::string_view prefix = from.substr(0, std::min(max_key_bytes, from.find('\0')));
     // An actor whose key is the prefix precedes `from` if the prefix is shorter.
-    return {source<Actor>(), {name_id(Actor::name), 0, prefix == from ? 0 : UINT64_MAX, StringKey::of(prefix)}};
+    return {source<Actor>(), {detail::actor_id<Actor>, 0, prefix == from ? 0 : UINT64_MAX, StringKey::of(prefix)}};
   }
 
   /// Returns the keys of the actors of a type as an IndexRange, in the order of one of the type's Indexes:
@@ -214,7 +214,7 @@ class GlobalQuery : public Query {
         static_cast<std::uint32_t>(std::ranges::find(Table::names, std::string_view(name.text)) - Table::names.begin());
     static_assert(index != Table::names.size(), "lockstep: the actor type's Indexes have no index with this name");
     using Key = std::conditional_t<detail::key_rule<Actor>().is_integer(), std::uint64_t, std::string_view>;
-    return IndexRange<Key, typename Table::template Columns<index>>(*source_, name_id(Actor::name), index);
+    return IndexRange<Key, typename Table::template Columns<index>>(*source_, detail::actor_id<Actor>, index);
   }
 
  private:

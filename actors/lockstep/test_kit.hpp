@@ -57,8 +57,8 @@ struct TestKitOptions {
   Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
   Limits limits = {};  ///< Invalid limits make the constructor throw TestFailure.
   /// A data directory to replay, usually from `journal cut`. If set, the three options above are ignored. The directory
-  /// is not modified. The test starts before the journal's first batch. The handlers may have changed since the
-  /// recording, but the manifest must be the same.
+  /// is not modified. The test starts before the journal's first batch. The program may be any later release than
+  /// the one that wrote the journal. The initial state is then migrated, as for `snapshot`.
   std::string journal = {};
   bool run_skipped = false;  ///< Also runs the handler calls in `journal` that were skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
@@ -70,7 +70,8 @@ struct TestKitOptions {
   std::vector<std::string> retired_actors = {};  ///< See Program::retired_actors.
   /// A snapshot file to start from, which replaces `seed` and `start`. The snapshot's limits apply unless `limits` is
   /// set. A snapshot of the previous release is migrated in memory. The constructor throws TestFailure if the migration
-  /// fails or if running the migration twice gives different results.
+  /// fails or if running the migration twice gives different results. It runs the upgraded() of all actors, unless
+  /// `run_deferred` is false. They then run in the following batches, as on a node.
   std::string snapshot = {};
   /// If true, the test fails if a hosted object cannot be saved, constructed again or rebuilt. The checks work on
   /// copies.

@@ -43,6 +43,7 @@ enum class TrapKind : std::uint8_t {
   in_doubt = 27,          ///< A linked group lost the outcome of a call. The call is stuck, so no handler gets this.
   division_by_zero = 28,  ///< The handler divided an integer by zero.
   float_conversion = 29,  ///< The handler converted NaN, or a number that does not fit, to an integer.
+  upgrade_failed = 30,    ///< The actor takes no messages, because its upgraded() handler has failed.
 };
 
 /// The result of trap_info(). Its strings are static.
@@ -81,6 +82,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::in_doubt, "in_doubt", "the outcome of a call to another group was lost"},
     {TrapKind::division_by_zero, "division_by_zero", "integer division by zero"},
     {TrapKind::float_conversion, "float_conversion", "floating-point number does not fit in the integer type"},
+    {TrapKind::upgrade_failed, "upgrade_failed", "the actor's upgraded() handler has failed"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.
@@ -116,6 +118,11 @@ struct TrapReport {
   const char* transaction_actor = nullptr;
   Address transaction_address = {};
   const char* transaction_message = nullptr;
+  /// The batch, shard and ordinal of the invocation, or of the first one in its transaction. Zero for a query.
+  std::uint64_t batch = 0;
+  std::uint32_t shard = 0;
+  std::uint32_t ordinal = 0;
+  bool has_client = true;  ///< False if a timer or an upgrade led to the call. `seq` then names an unrelated record.
 };
 
 /// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.

@@ -10,6 +10,12 @@
 
 namespace lockstep {
 
+std::vector<std::string_view> ActorType::former_names() const {
+  std::vector<std::string_view> names;
+  detail::for_each_former_name(name, table().code(0).renames, [&](std::string_view each) { names.push_back(each); });
+  return names;
+}
+
 Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
                          std::uint32_t release_number, std::vector<std::string> retired)
     : actors_(actors),
@@ -26,8 +32,12 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       std::_Exit(usage_status);
     }
   }
+  for (const auto& [name, id] : manifest_.actor_ids())
+    if (actor(name_id(name)) == nullptr) aliases_.emplace_back(name_id(name), id);
+
   std::size_t handlers = 0;
-  for (const ActorType& actor : actors) handlers += actor.handlers.size() + actor.calls.size();
+  for (const ActorType& actor : actors)
+    handlers += actor.handlers.size() + actor.calls.size() + (actor.upgraded_from != 0 ? 1 : 0);
   table_.resize(std::bit_ceil(4 * handlers + 2));
   mask_ = table_.size() - 1;
   for (const ActorType& actor : actors) {
@@ -56,6 +66,11 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
     for (const CallType& call : actor.calls) {
       add_dispatch(call.request_type).handles[1] = call.outcome.handle;
       has_transactions_ |= call.outcome.is_transaction;
+    }
+    if (actor.upgraded_from != 0) {
+      Dispatch& added = add_dispatch(upgrade_message_type);
+      added.handler = &actor.upgraded;
+      added.handles[0] = actor.upgraded.handle;
     }
   }
 }
@@ -88,6 +103,7 @@ bool Application::verify_by_schema(const Handler& handler, std::span<const std::
 }
 
 const char* Application::message_name(std::uint32_t message_type) const {
+  if (message_type == upgrade_message_type) return upgrade_message_name;
   for (const ActorType& actor : actors_) {
     for (const Handler& handler : actor.handlers) {
       if (handler.message_type == message_type) return handler.message_name;

@@ -19,7 +19,25 @@ TimerId Context::add_timer(Time deadline, Duration period, std::uint32_t message
 }
 
 bool Context::remove_timer(TimerId id) {
-  return ActorCalls(*arena_, *header_).find(id) == nullptr && ActorTimers(*arena_, *header_).cancel(id);
+  ActorTimers timers(*arena_, *header_);
+  const TimerSlot* const slot = timers.find_slot(id);
+  if (slot == nullptr || slot->message_type == call_slot_type) return false;
+  if (slot->is_stuck()) stage_.add_timer({0, static_cast<std::uint64_t>(id), StagedTimer::cancelled});
+  return timers.cancel(id);
+}
+
+std::uint32_t Context::remove_timers(std::uint32_t message_type) {
+  ActorTimers timers(*arena_, *header_);
+  const std::uint32_t count_before = header_->timer_count;
+  TimerId stuck = TimerId::none;
+  timers.for_each([&](const TimerSlot& slot) {
+    if (slot.message_type != message_type) return;
+    if (slot.is_stuck()) stuck = slot.id;
+    timers.cancel(slot.id);
+  });
+
+  if (stuck != TimerId::none) stage_.add_timer({0, static_cast<std::uint64_t>(stuck), StagedTimer::cancelled});
+  return count_before - header_->timer_count;
 }
 
 bool Context::may_send(std::uint32_t id) const {
@@ -60,11 +78,12 @@ void Context::answer_call(EffectHeader& effect) {
 }
 
 void Context::retry_skipped_calls() {
-  ActorCalls calls(*arena_, *header_);
-  calls.for_each([&](TimerId id, const CallRecord&, std::int64_t deadline_ns) {
-    if (deadline_ns != ActorCalls::never) return;
-    calls.retry_at(id, header_->last_now_ns);
-    stage_.add_timer({header_->last_now_ns, static_cast<std::uint64_t>(id)});
+  ActorTimers timers(*arena_, *header_);
+  timers.for_each([&](const TimerSlot& slot) {
+    const bool is_stuck = slot.message_type == call_slot_type || slot.is_stuck();
+    if (!is_stuck || slot.deadline_ns != TimerSlot::never) return;
+    timers.retry(slot.id, header_->last_now_ns);
+    stage_.add_timer({header_->last_now_ns, static_cast<std::uint64_t>(slot.id)});
   });
 }
 

@@ -9,6 +9,7 @@
 
 #include "actors/src/messages/binary_schema.hpp"
 #include "actors/src/messages/canonical_schema.hpp"
+#include "actors/src/state/conversion_plan.hpp"
 #include "lockstep/detail/actor_type.hpp"
 
 namespace lockstep {
@@ -17,6 +18,9 @@ namespace {
 /// The value of the key "actor NAME" is the actor's state descriptor, with semicolons in place of newlines.
 constexpr std::string_view actor_key = "actor ";
 constexpr std::string_view owner_end = ": ";
+/// The value of the key "actor NAME: former name OLD" is `first_name` if the type's id comes from OLD.
+constexpr std::string_view former_name_key = "former name ";
+constexpr std::string_view first_name = "first";
 
 std::string with_replaced(std::string text, char from, char to) {
   std::ranges::replace(text, from, to);
@@ -29,6 +33,39 @@ std::string sent_message_name(std::span<const ActorType> actors, std::uint32_t m
     if (found != actor.handlers.end()) return found->message_name;
   }
   return fmt::format("{:08x}", message_type);
+}
+
+/// Adds the key "hook From<N> of state PATH" for each migrate() hook in a type and in its parts. The paths are those of
+/// StateChange. `enclosing` has the types on the way to this one, because a type can contain itself.
+void add_hooks(const detail::StateTable& table, std::uint32_t index, const std::string& path,
+               std::vector<std::uint32_t>& enclosing, Manifest::Properties& all) {
+  if (std::ranges::count(enclosing, index) != 0) return;
+  for (const detail::MigrateHook& hook : table.code(index).hooks) all[detail::hook_key(hook.from, path)] = "migrate()";
+
+  const StateType& type = table.types()[index];
+  enclosing.push_back(index);
+  for (std::size_t i = 0; i < type.parts.size(); ++i)
+    add_hooks(table, type.parts[i].type, detail::path_of_part(path, type, i), enclosing, all);
+  enclosing.pop_back();
+}
+
+/// Adds what only the check of an upgrade needs to know.
+void add_upgrade_properties(const ActorType& actor, Manifest::Properties& all) {
+  std::vector<std::uint32_t> enclosing;
+  add_hooks(actor.table(), 0, "", enclosing, all);
+  if (actor.upgraded_from != 0) all["hook upgraded()"] = fmt::format("From<{}>", actor.upgraded_from);
+
+  for (const std::string_view name : actor.former_names())
+    all[fmt::format("{}{}", former_name_key, name)] = name_id(name) == actor.id ? first_name : "later";
+
+  if (actor.start != nullptr) all["declaration start()"] = "yes";
+  if (actor.queries_initial_state) all["declaration queries_initial_state"] = "yes";
+  if (actor.is_link()) all["declaration relay"] = std::to_string(actor.relay);
+  for (const Handler& handler : actor.handlers) {
+    for (const DeclaredReply& reply : handler.replies)
+      all[fmt::format("declaration ReplyTo {} {}", handler.message_name,
+                      reply.message_type != 0 ? reply.message_name : "void")] = "yes";
+  }
 }
 
 Manifest::Properties actor_properties(const ActorType& actor, std::span<const ActorType> actors) {
@@ -52,6 +89,7 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
     all[fmt::format("stream {}", stream.name)] = stream.is_public ? "public" : "private";
     for (const EventType& event : stream.events) all[fmt::format("event {} of {}", event.name, stream.name)] = "listed";
   }
+  add_upgrade_properties(actor, all);
   return all;
 }
 
@@ -87,6 +125,58 @@ Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<
     for (const auto& [key, value] : actor_properties(actor, actors))
       properties_[fmt::format("{}{}{}", owner, owner_end, key)] = value;
   }
+  find_actor_ids();
+}
+
+void Manifest::find_actor_ids() {
+  std::map<std::string, std::uint32_t> former_ids;
+  for (const auto& [name, state] : states_) {
+    const std::string prefix = fmt::format("{}{}{}{}", actor_key, name, owner_end, former_name_key);
+    std::vector<std::string> former_names;
+    std::uint32_t id = name_id(name);
+    for (auto at = properties_.lower_bound(prefix); at != properties_.end() && at->first.starts_with(prefix); ++at) {
+      former_names.push_back(at->first.substr(prefix.size()));
+      if (at->second == first_name) id = name_id(former_names.back());
+    }
+    actor_ids_[name] = id;
+    for (const std::string& former : former_names) former_ids[former] = id;
+  }
+  actor_ids_.merge(former_ids);
+}
+
+std::uint32_t Manifest::actor_id(const std::string& name) const {
+  const auto found = actor_ids_.find(name);
+  return found != actor_ids_.end() ? found->second : 0;
+}
+
+std::string Manifest::actor_name(std::uint32_t id) const {
+  for (const auto& [name, state] : states_)
+    if (actor_id(name) == id) return name;
+  return "";
+}
+
+void Manifest::accept_names_of(const Manifest& later) {
+  for (const auto& [name, id] : later.actor_ids_)
+    if (!actor_name(id).empty()) actor_ids_.emplace(name, id);
+}
+
+Manifest Manifest::renamed_as_in(const Manifest& other) const {
+  Manifest renamed = *this;
+  for (const auto& [name, state] : states_) {
+    const std::string new_name = other.actor_name(actor_id(name));
+    if (new_name.empty() || states_.contains(new_name)) continue;
+    renamed.states_.erase(name);
+    renamed.states_.emplace(new_name, state);
+    renamed.actor_ids_[new_name] = actor_id(name);
+
+    const std::string owner = fmt::format("{}{}", actor_key, name);
+    for (const auto& [key, value] : properties_) {
+      if (key.substr(0, key.find(owner_end)) != owner) continue;
+      renamed.properties_.erase(key);
+      renamed.properties_[fmt::format("{}{}{}", actor_key, new_name, key.substr(owner.size()))] = value;
+    }
+  }
+  return renamed;
 }
 
 KeyRule Manifest::keys(std::string_view actor_type) const {
@@ -138,6 +228,7 @@ std::expected<Manifest, std::string> Manifest::decode(std::span<const std::byte>
     manifest.states_.emplace(actor, std::move(*state));
   }
   if (manifest.release() == 0) return std::unexpected("the manifest has no release number");
+  manifest.find_actor_ids();
   return manifest;
 }
 
@@ -159,15 +250,21 @@ Manifest::Properties Manifest::properties() const {
 }
 
 std::vector<std::string> compare(const Manifest& before, const Manifest& after) {
-  const Manifest::Properties old_values = before.properties();
-  const Manifest::Properties new_values = after.properties();
+  const Manifest renamed = before.renamed_as_in(after);
   std::vector<std::string> changes;
+  for (const auto& [name, state] : before.states()) {
+    if (!renamed.states().contains(name))
+      changes.push_back(fmt::format("actor {} was renamed to {}", name, after.actor_name(before.actor_id(name))));
+  }
+
+  const Manifest::Properties old_values = renamed.properties();
+  const Manifest::Properties new_values = after.properties();
   for (const auto& [key, value] : old_values) {
     const auto now = new_values.find(key);
     if (now == new_values.end() || now->second == value) continue;
     const std::string actor = actor_named_by(key);
     const auto fields =
-        actor.empty() ? std::vector<StateChange>() : compare(before.states().at(actor), after.states().at(actor));
+        actor.empty() ? std::vector<StateChange>() : compare(renamed.states().at(actor), after.states().at(actor));
     for (const StateChange& field : fields) changes.push_back(fmt::format("{}: {}", key, field.text()));
     if (fields.empty()) changes.push_back(fmt::format("{} changed from '{}' to '{}'", key, value, now->second));
   }

@@ -30,7 +30,8 @@ void ImageIndexer::add_page(const SnapshotArena& arena, std::uint64_t offset, st
 }
 
 void ImageIndexer::begin_actor(std::uint64_t image_bytes, std::span<const std::byte> first_page) {
-  if (first_page.size() < timer_capacity_at + sizeof(std::uint32_t)) return;
+  if (first_page.size() <= awaits_upgrade_at) return;
+  if (first_page[awaits_upgrade_at] != std::byte{0}) earliest_ns_ = INT64_MIN;  // Any batch may run upgraded().
   const auto field_at = [&](std::size_t at) {
     std::uint32_t value = 0;
     std::memcpy(&value, &first_page[at], sizeof value);

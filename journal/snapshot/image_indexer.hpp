@@ -22,6 +22,7 @@ class ImageIndexer {
   static constexpr std::size_t key_offset_at = actor_header_at + 4;
   static constexpr std::size_t timer_slots_at = actor_header_at + 48;
   static constexpr std::size_t timer_capacity_at = actor_header_at + 52;
+  static constexpr std::size_t awaits_upgrade_at = actor_header_at + 73;
   static constexpr std::size_t stored_key_bytes = 64;
   struct Timer {
     std::uint64_t id;

@@ -205,6 +205,8 @@ TEST_CASE("an invalid table of contents is rejected even with valid checksums") 
   const auto is_zero = [](std::uint64_t page) { return page != 0; };
   REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 260 * 4096}}, 1, is_zero).write(disk, directory));
   const std::vector<std::byte> valid = disk.content(path_of(42));
+  const auto original = SnapshotReader::open(disk, path_of(42));
+  REQUIRE(original);
   struct Contents {
     SnapshotShard shard;
     SnapshotArena arenas[2];
@@ -220,6 +222,7 @@ TEST_CASE("an invalid table of contents is rejected even with valid checksums") 
     Digest digest = chain_table_entry({}, table.shard);
     for (const SnapshotArena& arena : table.arenas) digest = chain_table_entry(digest, arena);
     for (const SnapshotHole& hole : table.holes) digest = chain_table_entry(digest, hole);
+    for (const SnapshotWakeup& wakeup : original->wakeups()) digest = chain_table_entry(digest, wakeup);
     std::memcpy(&content[content.size() - 4096 + offsetof(SnapshotFooter, table_digest)], &digest, sizeof digest);
     fix_checksums(content, header_of(content));
     disk.put("x", content);

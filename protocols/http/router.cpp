@@ -8,6 +8,7 @@
 #include <functional>
 
 #include "base/error.hpp"
+#include "base/text.hpp"
 
 namespace lockstep::http {
 namespace {
@@ -19,7 +20,7 @@ std::string_view take_until(std::string_view& text, char separator) {
   return taken;
 }
 
-/// Finds an actor type, message or stream by its full or unqualified name, among those that clients may use
+/// Finds a message or stream by its full or unqualified name, among those that clients may use
 /// (`is_visible`). The error lists the available names.
 template <class Item>
 Checked<const Item*> find_named(std::span<const Item> items, std::string_view wanted, std::string_view noun,
@@ -38,6 +39,22 @@ Checked<const Item*> find_named(std::span<const Item> items, std::string_view wa
     if (std::invoke(is_visible, item)) names.append(names.empty() ? "" : ", ").append(item.*name_of);
   return reject(problems::not_found, fmt::format("{} {} '{}'; available: {}", matches == 0 ? "unknown" : "ambiguous",
                                                  noun, wanted, names.empty() ? "none" : names));
+}
+
+/// Finds an actor type by any name that it has or had, with or without its namespace.
+Checked<const ActorType*> find_actor_type(const Application& application, std::string_view wanted) {
+  std::uint32_t found = 0;
+  bool is_ambiguous = false;
+  for (const auto& [name, id] : application.manifest().actor_ids()) {
+    if (name == wanted) return application.actor(id);
+    if (std::string_view(name).substr(name.rfind('.') + 1) != wanted) continue;
+    is_ambiguous |= found != 0 && found != id;
+    found = id;
+  }
+  if (found != 0 && !is_ambiguous) return application.actor(found);
+  return reject(problems::not_found,
+                fmt::format("{} actor type '{}'; available: {}", found == 0 ? "unknown" : "ambiguous", wanted,
+                            join(application.actors(), ", ", &ActorType::name)));
 }
 
 Checked<Address> parse_key(const ActorType& actor, std::string_view text) {
@@ -95,9 +112,7 @@ Checked<Resource> Router::resolve_path(std::string_view path) {
                   "unknown path; use /v1/ACTOR/KEY/MESSAGE or /v1/ACTOR/KEY/streams/NAME, as listed in /openapi.json");
   path.remove_prefix(4);
   const std::string_view actor_name = LOCKSTEP_TRY(unescape(take_until(path, '/')));
-  const auto any = [](const ActorType&) { return true; };
-  const ActorType* const actor =
-      LOCKSTEP_TRY(find_named(application_.actors(), actor_name, "actor type", &ActorType::name, any));
+  const ActorType* const actor = LOCKSTEP_TRY(find_actor_type(application_, actor_name));
   const std::string_view key = LOCKSTEP_TRY(unescape(take_until(path, '/')));
   actor_ = LOCKSTEP_TRY(parse_key(*actor, key));
   std::string_view name = LOCKSTEP_TRY(unescape(path));

@@ -17,6 +17,7 @@
 #include "runtime/executor/actor_metrics.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/participants.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 
 namespace lockstep {
 namespace {
@@ -103,22 +104,21 @@ std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::*
     const ActorType& type = *application_.actor(actor.type);
     Invariants conditions(*this, actor);
     run(type, [&] {
-      if (const std::byte* const root = open(actor)) (type.*kind).of_actor(root, conditions);
+      const std::byte* const root = open(actor);
+      if (root != nullptr && reinterpret_cast<const ActorHeader*>(root)[-1].awaits_upgrade == 0)
+        (type.*kind).of_actor(root, conditions);
     });
-    if (!violation_) continue;
-    violation_->actor = detail::actor_name(type.name, actor);
-    break;
+    if (violation_) break;
   }
   checked_actor_ = nullptr;
   for (const ActorType& type : application_.actors()) {
-    if (violation_ || (type.*kind).of_all == nullptr) continue;
+    if (violation_ || (type.*kind).of_all == nullptr || has_waiting_actors()) continue;
     GlobalInvariants conditions(*this, *this);
     run(type, [&] {
       open(scratch_, 0);  // A stray lockstep container must not allocate in the actor that ran last.
       (type.*kind).of_all(conditions);
     });
   }
-  if (violation_) violation_->is_idle = kind == &ActorType::idle_invariants;
   return std::exchange(violation_, std::nullopt);
 }
 
@@ -180,6 +180,10 @@ const Address* InvariantChecker::next(const Address& from, bool is_inclusive) co
   return at != actors_.end() && at->type == from.type ? &*at : nullptr;
 }
 
+bool InvariantChecker::has_waiting_actors() const {
+  return host_.queued_upgrades() + host_.stuck_handlers().count(StuckHandler::Kind::upgrade) != 0;
+}
+
 bool InvariantChecker::has_remote_calls() const {
   for (const Address* link = next({detail::link_type}, true); link != nullptr; link = next(*link, false)) {
     const std::span<const std::byte> image = host_.shard_of(*link).memory.image(find(*link));
@@ -229,7 +233,12 @@ void InvariantChecker::passed(std::string_view name) {
 }
 
 void InvariantChecker::failed(std::string_view name, std::string detail) {
-  if (!violation_) violation_ = {std::string(name), std::move(detail)};
+  if (violation_) return;
+  Violation violation{.invariant = std::string(name), .detail = std::move(detail), .is_idle = checking_ != &changed_};
+  if (checked_actor_ != nullptr)
+    violation.actor = detail::actor_name(application_.actor(checked_actor_->type)->name, *checked_actor_);
+  if (receive_) return receive_(violation);
+  violation_ = std::move(violation);
 }
 
 namespace {
@@ -275,6 +284,7 @@ class CheckedReplay final : DeliveryObserver {
 
   /// Returns the last batch after which all invariants were checked and held.
   [[nodiscard]] std::uint64_t valid_batch() const { return valid_batch_; }
+  [[nodiscard]] bool has_waiting_actors() const { return checker_.has_waiting_actors(); }
 
  private:
   void check_state() {
@@ -439,6 +449,9 @@ Result<HistoryCheck> check_history(const DataDirectory& directory, const Applica
   } else if (has_idle_invariants && replayer->execution().stuck_calls() != 0) {
     result.incomplete_reason =
         fmt::format("a stuck call prevented the checks of idle invariants after batch {}", valid_batch);
+  } else if (replay->has_waiting_actors()) {
+    result.incomplete_reason =
+        "actors still wait for upgraded(), so they and the invariants across actors were not checked";
   } else if (has_diverged) {
     result.incomplete_reason =
         "this build computes other states than the node did, so the node's states were not checked";

@@ -10,6 +10,7 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "replay/core/replayer.hpp"
@@ -48,12 +49,17 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   /// Call between batches, with the time of the journal.
   void note_time(std::int64_t now_ns);
   /// Checks the invariants() of the actors that have changed since the last call, and those across all actors. Returns
-  /// the first violation. Call between handlers.
+  /// the first violation. Call between handlers. The invariants of an actor that waits for upgraded() are not checked,
+  /// nor are those across all actors meanwhile.
   [[nodiscard]] std::optional<Violation> check() { return check(&ActorType::invariants, changed_); }
   /// Like check(), for idle_invariants(). Checks nothing while has_remote_calls() is true.
   [[nodiscard]] std::optional<Violation> check_idle() {
     return has_remote_calls() ? std::nullopt : check(&ActorType::idle_invariants, changed_since_idle_);
   }
+  /// Makes the two checks pass every violation to `receive`, instead of returning the first.
+  void report_all(std::function<void(const Violation&)> receive) { receive_ = std::move(receive); }
+  /// Returns true if any actor waits for upgraded().
+  [[nodiscard]] bool has_waiting_actors() const;
   /// Returns true if a call to another group is open.
   [[nodiscard]] bool has_remote_calls() const;
 
@@ -103,6 +109,7 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   std::size_t open_views_ = 0;
   ShardMemory scratch_{UINT64_MAX, test_hash_secret};
   std::optional<Violation> violation_;
+  std::function<void(const Violation&)> receive_;
   std::vector<InvariantCount> counts_;
 };
 

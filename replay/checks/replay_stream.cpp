@@ -313,7 +313,10 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
     scratch.emplace(LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-saved")));
     snapshot_file = LOCKSTEP_TRY(request_saved_start(directory, settings, scratch->path()));
   }
-  if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
+  if (migrates) {
+    // The comparison matches actors by their names.
+    directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest().renamed_as_in(directory.manifest())));
+  }
   // The matrix verifies the whole snapshot, and a shadow cannot start again from an earlier one.
   const bool loads_all_actors = !settings.describe_all || settings.last_batch == StreamSettings::endless;
   auto opened = Replayer::open(directory, application, settings.from_batch,

@@ -59,9 +59,8 @@ std::string take_bare_key(const KeyRule& keys, const StateType& actor, std::stri
 }  // namespace
 
 std::string actor_type_name(const Manifest& manifest, std::uint32_t actor_type) {
-  for (const auto& [name, descriptor] : manifest.states())
-    if (name_id(name) == actor_type) return name;
-  return fmt::format("{:08x}", actor_type);
+  const std::string name = manifest.actor_name(actor_type);
+  return name.empty() ? fmt::format("{:08x}", actor_type) : name;
 }
 
 std::string actor_name(const Manifest& manifest, const Address& actor) {
@@ -80,7 +79,7 @@ std::string join_state_path(const std::string& parent, const std::string& field)
 
 Result<StateSelection> StateSelection::parse(const Manifest& manifest, const std::string& text) {
   if (text.empty()) return StateSelection{};
-  if (manifest.states().contains(text)) return StateSelection{.type = name_id(text)};
+  if (const std::uint32_t type = manifest.actor_id(text)) return StateSelection{.type = type};
   const ActorPath path = LOCKSTEP_TRY(parse_actor_path(manifest, text));
   return StateSelection{path.actor.type, path.actor, path.field};
 }
@@ -106,13 +105,14 @@ Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor
 
 Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view text) {
   std::string names;
-  for (const auto& [name, descriptor] : manifest.states()) {
-    names += (names.empty() ? "" : ", ") + name;
+  for (const auto& [name, type] : manifest.actor_ids()) {
+    if (manifest.states().contains(name)) names += (names.empty() ? "" : ", ") + name;
     if (!text.starts_with(name + '/')) continue;
-    const KeyRule keys = manifest.keys(name);
+    const StateDescriptor& descriptor = actor_descriptor(manifest, {type});
+    const KeyRule keys = manifest.keys(manifest.actor_name(type));
     std::string_view rest = text.substr(name.size() + 1);
     const std::optional<std::string> quoted = detail::take_quoted_key(rest);
-    const auto actor = keys.parse(name_id(name), quoted ? *quoted : take_bare_key(keys, descriptor.root(), rest));
+    const auto actor = keys.parse(type, quoted ? *quoted : take_bare_key(keys, descriptor.root(), rest));
     if (!actor || (!rest.empty() && !rest.starts_with('.')))
       return fail(ErrorCode::usage,
                   fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is {}", text,

@@ -66,6 +66,7 @@ Result<DataDirectory> DataDirectory::only(const Release& one, const std::string&
   view.release_ = one;
   view.start_file_ = start_file;
   view.manifest_ = LOCKSTEP_TRY(read_manifest(*disk_, path_, one.genesis));
+  view.manifest_.accept_names_of(manifest_);
   view.decoder_ = LOCKSTEP_TRY(attach_decoder(view.manifest_));
   std::erase_if(view.snapshots_,
                 [&](const Position& at) { return at.batch < one.first_batch() || at.batch > one.last_batch(); });
@@ -156,7 +157,7 @@ std::string DataDirectory::name_of(const Address& actor) const {
 
 const StateDescriptor* DataDirectory::descriptor_of(std::uint32_t actor_type) const {
   for (const auto& [name, descriptor] : manifest_.states()) {
-    if (name_id(name) == actor_type) return &descriptor;
+    if (manifest_.actor_id(name) == actor_type) return &descriptor;
   }
   return nullptr;
 }

@@ -58,7 +58,7 @@ bool are_well_formed(PackedItems<Item> items) {
 }
 
 bool is_well_formed(const EvidenceRecord& record) {
-  if (record.kind > EvidenceRecord::Kind::save || record.info.kind > InvocationKind::save) return false;
+  if (record.kind > EvidenceRecord::Kind::save || record.info.kind > InvocationKind::upgrade) return false;
   return are_well_formed(record.parts()) && for_each_write(record, [](std::uint64_t, const std::byte*, auto) {});
 }
 

@@ -19,11 +19,12 @@ Result<MessageDecoder> MessageDecoder::from_schema(std::span<const std::byte> sc
   MessageDecoder decoder;
   if (!decoder.types_.add(manifest->schema()))
     return fail(ErrorCode::corrupt, "the journal's schema is not a FlatBuffers binary schema");
-  for (const auto& [name, state] : manifest->states()) decoder.actor_types_.emplace(name_id(name), name);
+  for (const auto& [name, state] : manifest->states()) decoder.actor_types_.emplace(manifest->actor_id(name), name);
   return decoder;
 }
 
 std::string MessageDecoder::name(std::uint32_t message_type) const {
+  if (message_type == upgrade_message_type) return upgrade_message_name;
   const fbs::Object* const type = types_.find(message_type);
   return type == nullptr ? std::string() : type->name;
 }

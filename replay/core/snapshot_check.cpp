@@ -26,8 +26,8 @@ Result<StructureCheck> StructureCheck::of(const SnapshotReader& snapshot, const 
   if (application != nullptr && genesis.application == application->digest())
     for (const ActorType& type : application->actors()) made.types_.try_emplace(type.id, type.name, type.describe());
   for (const auto& [name, stored] : manifest->states()) {
-    const ActorType* const own = application != nullptr ? application->actor(name_id(name)) : nullptr;
-    made.types_.try_emplace(name_id(name), name,
+    const ActorType* const own = application != nullptr ? application->actor(manifest->actor_id(name)) : nullptr;
+    made.types_.try_emplace(manifest->actor_id(name), name,
                             own != nullptr && own->describe() == stored ? own->describe() : stored);
   }
   return made;

@@ -152,7 +152,7 @@ StoreFinder::Place place_of_value(const ValueDifference& value) {
 std::pair<const EvidenceRecord*, std::span<const std::byte>> find_recorded_reply(const Evidence& evidence,
                                                                                  std::uint64_t seq) {
   for (const EvidenceRecord& record : evidence.records()) {
-    if (!record.is_invocation() || record.info.cause_seq != seq || record.info.kind == InvocationKind::timer) continue;
+    if (!record.is_invocation() || record.info.cause_seq != seq || is_scheduled(record.info.kind)) continue;
     for (const auto effect : recorded_effects(record))
       if (head_of(effect).kind != EffectKind::send) return {&record, effect};
   }
@@ -364,7 +364,7 @@ class Bisector {
         "calls, so the order between shards is unknown",
         batch);
     const DifferingHandler& any = candidates.begin()->second;
-    if (any.start().info.kind != InvocationKind::timer) name_request(any.start().info.cause_seq);
+    if (!is_scheduled(any.start().info.kind)) name_request(any.start().info.cause_seq);
     // Copy the image, because explain() reads other actors.
     const auto image = LOCKSTEP_TRY(replayer_->image(address_of(any.start())));
     explain(any, std::vector(image.begin(), image.end()));

@@ -17,6 +17,7 @@ std::vector<EntryPoint> entry_points(const Application& application) {
     for (const CallType& call : type.calls) add(call.outcome.handle, "on the outcome of ", call.request_name);
     add(type.construct, "constructor", "");
     add(type.start, "start()", "");
+    add(type.upgraded.handle, upgrade_message_name, "");
     for (const detail::HostedField& field : type.hosted) {
       add(field.type->construct, "constructor of ", field.name);
       add(field.type->save, "save() of ", field.name);

@@ -47,7 +47,8 @@ EffectRecord decode_effect(const Replayer& replayer, const EffectHeader& effect)
 }  // namespace
 
 const char* invocation_kind_name(InvocationKind kind) {
-  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query", "invoked", "save"};
+  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed",
+                                   "query",   "invoked", "save",  "handler"};
   return names[std::to_underlying(kind)];
 }
 
@@ -70,7 +71,7 @@ std::string EffectRecord::text() const {
 
 std::string InvocationRecord::cause_text() const {
   const std::string client = principal == anonymous ? "" : fmt::format(", principal {}", principal);
-  if (!request) return "timer at " + time_text(time_ns) + client;
+  if (!request) return (kind == InvocationKind::upgrade ? "upgrade at " : "timer at ") + time_text(time_ns) + client;
   const std::string text = fmt::format("seq {} at {}{}", request->seq, time_text(time_ns), client);
   return request->requester.is_session()
              ? fmt::format("{}, session {}, request {}", text, request->requester.session(), request->number)
@@ -91,8 +92,8 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
   if (applied.size() > max_changes) result.push_back("apply " + pluralize(applied.size() - max_changes, "more change"));
   for (std::size_t i = 0; i < changes.size() && i < max_changes; ++i) result.push_back(changes[i].text());
   if (changes.size() > max_changes) result.push_back("and " + pluralize(changes.size() - max_changes, "more change"));
-  for (const TimerRecord& timer : timers_cancelled) result.push_back(timer_record_text("cancel", timer));
-  for (const TimerRecord& timer : timers_set) result.push_back(timer_record_text("set", timer));
+  for (const TimerRecord& each : timers_cancelled) result.push_back(timer_record_text("cancel", each));
+  for (const TimerRecord& each : timers_set) result.push_back(timer_record_text("set", each));
   if (trap == TrapKind::refused)
     result.emplace_back("refused, and rolled back");
   else if (trap != TrapKind::none)
@@ -171,8 +172,8 @@ InvocationRecord begin_record(const ObservedDelivery& observed) {
   const Delivery& delivery = observed.delivery;
   const bool is_from_link = delivery.sender.type == detail::link_type && !delivery.is_outcome();
   const std::optional<LinkTrailer> trailer = is_from_link ? LinkTrailer::of(delivery.payload) : std::nullopt;
-  return {observed.id,           observed.kind,        observed.round,     delivery.stamp_ns,          delivery.target,
-          delivery.message_type, request_of(delivery), delivery.principal, trailer ? trailer->hash : 0};
+  return {observed.id,           observed.kind,        observed.round,     delivery.stamp_ns,           delivery.target,
+          delivery.message_type, request_of(delivery), delivery.principal, trailer ? trailer->hash : 0, delivery.timer};
 }
 
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,

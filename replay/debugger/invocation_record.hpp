@@ -99,6 +99,7 @@ struct InvocationRecord {
   std::optional<RequestId> request = {};  ///< Empty if a timer caused the invocation.
   Principal principal = anonymous;
   std::uint64_t received_entry = 0;  ///< The hash of the LinkEntry that the message has come from, or 0.
+  TimerId timer = TimerId::none;     ///< See Delivery.
   TrapKind trap = TrapKind::none;
   bool created = false;
   bool stopped = false;

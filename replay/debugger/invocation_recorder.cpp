@@ -53,7 +53,7 @@ std::optional<InvocationId> CausalLinks::take_parent(const ObservedDelivery& obs
     const auto timer = timers_.find({delivery.target, id});
     if (timer == timers_.end()) return std::nullopt;
     const bool is_periodic =
-        !delivery.is_outcome() && find_timer_slot(*observed.host.find(delivery.target), id) != nullptr;
+        !delivery.is_outcome() && find_timer_slot(*observed.host.find(delivery.target), id)->period_ns > 0;
     return is_periodic ? timer->second : timers_.extract(timer).mapped();
   }
   if (messages_.empty() || observed.kind == InvocationKind::request) return std::nullopt;
@@ -90,6 +90,7 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   Entry& entry = entries_.emplace_back(begin_record(observed));
   entry.record.parent = links_.take_parent(observed);
   entry.detail = select_(entry.record);
+  is_firing_ = observed.kind == InvocationKind::timer;
   host_ = observed.host;
   host_->traps().report_to(this);
   if (entry.detail == RecordDetail::full) host_->log_to(this);
@@ -167,6 +168,7 @@ void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, st
   if (event != WriteEvent::declare || bytes != sizeof(TimerSlot)) return;
   const ActorHeader& header = open->actor->header();
   if (offset - header.timer_slots.offset() >= header.timer_capacity * sizeof(TimerSlot)) return;
+  if (std::exchange(is_firing_, false)) return;
   // The write is to an entry of the timer table. A handler writes to a pending timer's entry only to cancel the timer.
   // Entries with message type 0 are unused or belong to calls.
   const auto& slot = *reinterpret_cast<const TimerSlot*>(arena.at_offset(offset));
@@ -187,7 +189,7 @@ void InvocationRecorder::after(TrapKind trap, std::span<const std::byte> effects
 
 void InvocationRecorder::keep_invoked_effects(Entry& entry, std::span<const std::byte> effects) {
   // If an actor invokes itself, the messages count as the invoker's.
-  const bool is_self = entry.delivery.sender == entry.delivery.target;
+  const bool is_self = entry.delivery.sender == entry.delivery.target && !entry.delivery.is_upgrade();
   for (const EffectHeader& effect : Effects{effects}) {
     const std::span bytes(reinterpret_cast<const std::byte*>(&effect), effect.size());
     if (!is_self || effect.kind != EffectKind::send)
@@ -318,6 +320,8 @@ void InvocationRecorder::finish(Entry& entry, const Delivery& delivery, std::spa
       if (effect.kind == EffectKind::send) links_.add_message(delivery, effect, record.id);
     if (delivery.is_outcome() && record.trap != TrapKind::none)
       links_.add_timer(record.address, host_->stage().timers()[0].id, record.id);
+    if (record.kind == InvocationKind::timer && record.trap != TrapKind::none)
+      links_.add_timer(record.address, std::to_underlying(record.timer), record.parent.value_or(record.id));
   }
   receive_(std::move(record));
 }

@@ -156,6 +156,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   std::vector<OpenActor> open_;       // Only the first open_count_ are in use. The others keep their memory.
   std::size_t open_count_ = 0;
   std::size_t settled_count_ = 0;
+  bool is_firing_ = false;       // The next write to a timer table fires the delivered timer.
   std::int64_t elapsed_ns_ = 0;  // Excludes the time in before() and after().
 };
 

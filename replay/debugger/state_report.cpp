@@ -53,15 +53,33 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
   const TimerSlot& slot = timer.slot;
   const std::string message = decoder.name(slot.message_type);
   const std::string body = decoder.json(slot.message_type, timer.payload).value_or("null");
-  const std::string text = fmt::format("{} {} {}", message, body, timer_text(slot.deadline_ns, slot.period_ns));
-  if (slot.session() != 0)
-    return {"timer", text,
-            json_text({{"message", message}, {"body", verbatim_json(body)}, {"session", slot.session()}})};
-  return {"timer", text,
-          json_text({{"message", message},
-                     {"body", verbatim_json(body)},
-                     {"deadline_ns", slot.deadline_ns},
-                     {"period_ns", slot.period_ns}})};
+  std::string text = fmt::format("{} {} {}", message, body, timer_text(slot.deadline_ns, slot.period_ns));
+  nlohmann::json json{{"message", message}, {"body", verbatim_json(body)}};
+  if (slot.session() != 0) {
+    json["session"] = slot.session();
+  } else {
+    json["deadline_ns"] = slot.deadline_ns;
+    json["period_ns"] = slot.period_ns;
+  }
+
+  if (slot.is_stuck()) {
+    const TimerFailure failure = slot.failure();
+    if (slot.deadline_ns == TimerSlot::never) text = fmt::format("{} {} with no attempt scheduled", message, body);
+    text += fmt::format(", stuck with {} after {}", trap_name(failure.trap), pluralize(failure.attempts, "attempt"));
+    json["failed_attempts"] = failure.attempts;
+    json["trap"] = trap_name(failure.trap);
+  }
+  return {"timer", text, json_text(json)};
+}
+
+/// Describes the upgraded() for which an actor waits, if any.
+std::optional<StateValue> pending_upgrade(std::span<const std::byte> image) {
+  const auto header = timer_object<ActorHeader>(image, sizeof(ArenaHeader));
+  if (header.awaits_upgrade == 0) return std::nullopt;
+  const std::string text = header.upgrade_trap == TrapKind::none
+                               ? "upgraded() has yet to run"
+                               : fmt::format("upgraded() has trapped with {}", trap_name(header.upgrade_trap));
+  return StateValue{"upgrade", text, json_text(text)};
 }
 
 StateValue describe_stored_call(const StoredTimer& timer, const StateSource& source) {
@@ -72,7 +90,7 @@ StateValue describe_stored_call(const StoredTimer& timer, const StateSource& sou
   const std::string body = source.decoder().json(call.request_type, request).value_or("null");
   const std::string callee =
       actor_name(source.manifest(), {call.short_callee.type, 0, call.short_callee.key, StringKey::from_stored(key)});
-  const bool will_retry = timer.slot.deadline_ns != ActorCalls::never;
+  const bool will_retry = timer.slot.deadline_ns != TimerSlot::never;
   const std::string status = fmt::format(
       "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
       will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
@@ -188,7 +206,8 @@ class StatePageReader {
 
   Result<void> list_actors(const StateSelection& selection) {
     for (const auto& [name, descriptor] : source_.manifest().states())
-      if (selection.type == name_id(name)) page_.columns = columns_of(descriptor, descriptor.root());
+      if (selection.type == source_.manifest().actor_id(name))
+        page_.columns = columns_of(descriptor, descriptor.root());
     std::map<std::uint32_t, std::uint64_t> counts;
     ActorList actors(paging_.offset + std::min(paging_.limit, UINT64_MAX - paging_.offset));
     source_.for_each_actor([&](const ActorSummary& actor) {
@@ -210,8 +229,10 @@ class StatePageReader {
                                  memory_of_actor(image)});
       }
     }
-    for (const auto& [name, descriptor] : source_.manifest().states())
-      if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
+    for (const auto& [name, descriptor] : source_.manifest().states()) {
+      const std::uint32_t type = source_.manifest().actor_id(name);
+      if (selection.contains({.type = type})) page_.actor_counts[name] = counts[type];
+    }
     return {};
   }
 
@@ -238,6 +259,8 @@ class StatePageReader {
     if (!field.empty()) return {};
     for (const StoredTimer& timer : stored_timers(image))
       if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
+    if (const auto upgrade = pending_upgrade(image); upgrade && count_entry())
+      page_.entries.push_back({"upgrade", "", *upgrade});
     if (const auto calls = open_calls(image); calls && count_entry())
       page_.entries.push_back({"open calls", "", *calls});
     return {};
@@ -316,10 +339,11 @@ class StateDiffer {
   Result<void> require_equal_layouts(const StateSelection& selection) const {
     bool has_common_type = false;
     for (const auto& [name, layout] : left_.manifest().states()) {
-      const auto other = right_.manifest().states().find(name);
+      const std::uint32_t type = left_.manifest().actor_id(name);
+      const auto other = right_.manifest().states().find(right_.manifest().actor_name(type));
       if (other == right_.manifest().states().end()) continue;
       has_common_type = true;
-      if (selection.type && *selection.type != name_id(name)) continue;
+      if (selection.type && *selection.type != type) continue;
       if (const auto changes = compare(layout, other->second); !changes.empty())
         return fail(ErrorCode::incompatible,
                     fmt::format("cannot compare the actors of type {}, because in the second state, {}; name another "
@@ -434,6 +458,10 @@ class StateDiffer {
     const auto right_calls = open_calls(right_image);
     if (left_calls != right_calls && count_difference())
       diff_.entries.push_back({actor + " open calls", left_calls, right_calls});
+    const auto left_upgrade = pending_upgrade(left_image);
+    const auto right_upgrade = pending_upgrade(right_image);
+    if (left_upgrade != right_upgrade && count_difference())
+      diff_.entries.push_back({actor + " upgrade", left_upgrade, right_upgrade});
   }
 
   void compare_hashes(const std::string& name, const Digest& left, const Digest& right) {

@@ -15,6 +15,7 @@
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/debugger/record_finder.hpp"
+#include "replay/debugger/timer_origin.hpp"
 #include "replay/debugger/verified_queue.hpp"
 
 namespace lockstep {
@@ -36,8 +37,7 @@ struct TraceRoots {
     if (through.invocation) return record.id == through.invocation;
     if (record.kind == InvocationKind::request)
       return record.request->seq > after.seq && record.request->seq <= through.seq;
-    return has_timers && record.kind == InvocationKind::timer && record.id.batch > after.batch &&
-           record.id.batch <= through.batch;
+    return has_timers && is_scheduled(record.kind) && record.id.batch > after.batch && record.id.batch <= through.batch;
   }
 };
 
@@ -191,7 +191,7 @@ const char* why_no_handler(RecordKind kind) {
     case RecordKind::lookup:
       return "asks for the reply to an earlier attempt of a request";
     case RecordKind::resolve:
-      return "is an operator's decision about a stuck call; any handler runs in a later batch";
+      return "is an operator's decision about a stuck handler; any handler runs in a later batch";
     case RecordKind::no_op:
       return "is the no-op that starts a leader's term";
     case RecordKind::checkpoint:
@@ -262,6 +262,26 @@ Result<TraceSummary> trace_roots(const DataDirectory& directory, const Applicati
     if (summary) return summary;
     own = LOCKSTEP_TRY(replayer.open_before_damage(summary.error()));
   }
+}
+
+/// Makes the tree of a timer firing name the invocation and the request that set the timer.
+Result<void> add_timer_origin(const DataDirectory& directory, const Application& application,
+                              const TraceOptions& options, const Position& position, CausalTree& tree) {
+  InvocationRecord& firing = tree.invocations.front().record;
+  const std::optional<TimerOrigin> origin =
+      LOCKSTEP_TRY(find_timer_origin(directory, application, firing, position, options.on_progress));
+  if (origin) {
+    firing.parent = origin->invocation;
+    tree.setter_seq = origin->seq;
+    if (!origin->seq) tree.setter_note = "which no request caused";
+    return {};
+  }
+
+  const bool has_earlier_release = directory.release().start.has_value();
+  tree.setter_note =
+      fmt::format("set at or before seq {}, {}", directory.first().seq,
+                  has_earlier_release ? "where the replay of this release starts" : "which is the oldest kept state");
+  return {};
 }
 
 /// Returns the first Deliver after `since_ns` that has one of `entries`, if any. It may not have accepted them.
@@ -393,7 +413,9 @@ std::string CausalTree::text(std::size_t max_changes) const {
   std::vector<std::vector<std::size_t>> children(invocations.size());
   for (std::size_t i = 1; i < invocations.size(); ++i) children[invocations[i].parent].push_back(i);
   const char* const verb = root().kind == InvocationKind::invoked ? ", invoked by " : ", set by ";
-  const std::string origin = root().parent ? verb + root().parent->text() : "";
+  std::string origin = root().parent ? verb + root().parent->text() : "";
+  if (setter_seq) origin += fmt::format(" for seq {}", *setter_seq);
+  if (!setter_note.empty()) origin += ", " + setter_note;
   std::string result = root().cause_text() + origin + '\n';
   for (std::vector<Node> stack{{0, 0, "", ""}}; !stack.empty();) {
     const Node node = std::move(stack.back());
@@ -430,6 +452,8 @@ std::string CausalTree::text(std::size_t max_changes) const {
 
 void to_json(nlohmann::json& out, const CausalTree& tree) {
   out = {{"pending", tree.pending}, {"truncated", tree.is_truncated}};
+  if (tree.setter_seq) out["setter_seq"] = *tree.setter_seq;
+  if (!tree.setter_note.empty()) out["setter_note"] = tree.setter_note;
   if (tree.is_truncated) out["omitted"] = "for the later invocations, raise --max-invocations";
   for (const TracedInvocation& invocation : tree.invocations) {
     nlohmann::json each = invocation.record;
@@ -457,13 +481,15 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
     return fail(ErrorCode::usage, "--group cannot be used with a range; trace one request");
   std::vector<CausalTree> held;
   const auto hold = [&](const CausalTree& tree) { held.push_back(tree); };
-  TraceSummary summary =
-      LOCKSTEP_TRY(options.groups.empty() ? trace_roots(directory, application, options, roots, receive)
-                                          : trace_roots(directory, application, options, roots, hold));
+  const bool extends_trees = !options.groups.empty() || roots.through.invocation;
+  TraceSummary summary = LOCKSTEP_TRY(extends_trees ? trace_roots(directory, application, options, roots, hold)
+                                                    : trace_roots(directory, application, options, roots, receive));
   const bool is_withheld = summary.verification.verdict == Verification::Verdict::diverged && !options.ignore_mismatch;
   if (summary.trees == 0 && !is_withheld) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
   for (CausalTree& tree : held) {
-    LOCKSTEP_TRY(LinkFollower(directory, application, options, tree, summary).run());
+    if (roots.through.invocation && tree.root().kind == InvocationKind::timer)
+      LOCKSTEP_TRY(add_timer_origin(directory, application, options, roots.through, tree));
+    if (!options.groups.empty()) LOCKSTEP_TRY(LinkFollower(directory, application, options, tree, summary).run());
     receive(tree);
   }
   return summary;

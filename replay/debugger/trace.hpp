@@ -7,6 +7,7 @@
 
 #include <functional>
 #include <map>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -38,6 +39,9 @@ struct CausalTree {
   std::uint64_t pending = 0;
   bool is_truncated = false;   ///< The tree reached TraceOptions::max_invocations.
   std::int64_t origin_ns = 0;  ///< The timestamp of the first invocation in all trees of the trace.
+  /// For the trace of one timer firing: the request that led to the setting of the timer, or else a note on what did.
+  std::optional<std::uint64_t> setter_seq = {};
+  std::string setter_note = {};
 
   [[nodiscard]] const InvocationRecord& root() const { return invocations.front().record; }
   /// Draws the tree, with at most `max_changes` field changes for each invocation.

@@ -95,8 +95,9 @@ TEST_CASE_FIXTURE(Traced, "the trace of a record that ran no handler says what t
   journal.add_resolve(ref<Tally>(1).address(), 9, control::Resolution::retry, now_ns);
   journal.add_session_close(session, {}, now_ns);
   seal();
-  for (const auto& [seq, text] : {std::pair{"3", "seq 3 ran no handler: the record opens or resumes a client session"},
-                                  std::pair{"4", "decision about a stuck call"}, std::pair{"5", "closes a client"}}) {
+  for (const auto& [seq, text] :
+       {std::pair{"3", "seq 3 ran no handler: the record opens or resumes a client session"},
+        std::pair{"4", "decision about a stuck handler"}, std::pair{"5", "closes a client"}}) {
     CHECK(trees({seq}).empty());
     CHECK_MESSAGE(summary.note.contains(text), summary.note);
   }

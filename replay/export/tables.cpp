@@ -164,7 +164,7 @@ class StateExporter {
       const std::vector<TableColumn> keys{{"actor", key_column_type(source_.manifest(), type.first)}};
       const std::size_t table = add_table(name, keys);
       tables_[table].key_columns = keys.size();
-      Mapping& actor = actors_[name_id(type.first)] = plan(descriptor_->root(), {table, keys}, "");
+      Mapping& actor = actors_[source_.manifest().actor_id(type.first)] = plan(descriptor_->root(), {table, keys}, "");
       actor.table = table;
       actor.end_of_tables = tables_.size();
     }

@@ -91,8 +91,11 @@ class ReleaseRunner {
     std::vector<std::string> notes;
     for (const Release& release : directory_.releases()) {
       if (release.last_batch() < batches_.first || release.first_batch() > batches_.last) continue;
-      if (replay_.applies_to)
-        applies = replay_.applies_to(LOCKSTEP_TRY(read_manifest(directory_.disk(), replay_.data, release.genesis)));
+      if (replay_.applies_to) {
+        Manifest manifest = LOCKSTEP_TRY(read_manifest(directory_.disk(), replay_.data, release.genesis));
+        manifest.accept_names_of(directory_.manifest());
+        applies = replay_.applies_to(manifest);
+      }
       if (applies) selected.push_back(release);
       if (!applies)
         notes.push_back(fmt::format("omitting release {}: {}", release.genesis.release, applies.error().message));

@@ -16,6 +16,7 @@ HandlerList::HandlerList(const Application& application) {
       add({&type, handler.message_type, handler.message_name,
            handler.is_query() ? HandlerKind::query : HandlerKind::message});
     for (const CallType& call : type.calls) add({&type, call.request_type, call.request_name, HandlerKind::outcome});
+    if (type.upgraded_from != 0) add({&type, upgrade_message_type, upgrade_message_name, HandlerKind::message});
   }
 }
 

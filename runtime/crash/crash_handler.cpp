@@ -398,8 +398,8 @@ PreparedThread prepare_thread_for_crashes() {
 
 fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation, bool shows_key,
                                        const StringKey& string_key) {
-  constexpr std::array kinds{"request",         "actor message", "timer",   "answer for call",
-                             "failure of call", "query",         "invoked", "save"};
+  constexpr std::array kinds{"request", "actor message", "timer", "answer for call", "failure of call",
+                             "query",   "invoked",       "save",  "handler"};
   const auto kind = static_cast<std::size_t>(invocation.kind);
   const ActorType* const actor = application.actor(invocation.actor_type);
   const InvocationId& id = invocation.id;
@@ -410,7 +410,8 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   if (invocation.kind == InvocationKind::save) {
     append_formatted(text, "of the hosted objects of ");
   } else {
-    append_formatted(text, "{} to ", application.message_name(invocation.message_type));
+    append_formatted(text, "{} {} ", application.message_name(invocation.message_type),
+                     invocation.kind == InvocationKind::upgrade ? "of" : "to");
   }
   append_formatted(text, "{}", actor != nullptr ? actor->name : "?");
   if (shows_key && (actor == nullptr || actor->keys.is_integer() || !string_key.empty()))

@@ -30,7 +30,13 @@ enum class InvocationKind : std::uint32_t {
   query,
   invoked,  ///< A handler that a Transaction runs. A crash marker names only the first handler of a transaction.
   save,     ///< The save of an actor's hosted objects that a record demands. Its message type is 0.
+  upgrade,  ///< An actor's upgraded(), unless a Transaction runs it.
 };
+
+/// Returns true for a handler that the executor starts by itself. Its `cause_seq` names an unrelated record.
+[[nodiscard]] constexpr bool is_scheduled(InvocationKind kind) {
+  return kind == InvocationKind::timer || kind == InvocationKind::upgrade;
+}
 
 struct InvocationInfo {
   InvocationId id = {};  ///< Zero for a query.

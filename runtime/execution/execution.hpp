@@ -162,6 +162,10 @@ class Execution {
   /// Returns the number of calls between actors whose answered() or failed() handler trapped and is waiting to be
   /// retried. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const;
+  /// Also counts the stuck timers, and the actors whose upgraded() has failed.
+  [[nodiscard]] std::uint64_t stuck_handlers() const;
+  /// See HostHandle::queued_upgrades().
+  [[nodiscard]] std::uint64_t queued_upgrades() const;
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_pages() const;
   /// Returns the earliest rebuild of a hosted object that has differed, or null. Thread-safe.

@@ -38,14 +38,6 @@ void assign_address(Address& to, const Address& from) {
     to.string_key = from.string_key;
 }
 
-/// The delay starts at 10 ms and doubles with each attempt, up to one minute.
-std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
-  constexpr std::int64_t first_ns = 10'000'000;
-  constexpr std::int64_t longest_ns = 60'000'000'000;
-  constexpr int max_doublings = 16;  // Keeps the shift from overflowing.
-  return std::min(first_ns << std::min(attempts - 1, max_doublings), longest_ns);
-}
-
 bool has_held_events(const Actor& actor) {
   return std::ranges::any_of(actor.type->streams, [&](const StreamType& stream) {
     return stream.is_held && stream.log_in(actor.root()).size() != 0;
@@ -60,9 +52,10 @@ bool has_selected_objects(const ActorType& type, const std::byte* root, HostedOb
 
 /// Checks a handler that has stopped its actor, or that ran while a stop was postponed. If the outcomes of two calls
 /// both had to wait for the other, neither could commit. An outcome therefore postpones the stop instead of trapping.
-void check_stop(const Actor& actor, bool is_outcome) {
+/// So does upgraded(), which runs before any outcome.
+void check_stop(const Actor& actor, const Delivery& delivery) {
   const bool has_calls = calls_of(actor).has_any();
-  if (has_calls && !is_outcome)
+  if (has_calls && !delivery.is_outcome() && !delivery.is_upgrade())
     detail::trap(TrapKind::open_calls, "stop() must wait for the last answered() or failed()");
   if (has_held_events(actor)) detail::trap(TrapKind::held_events, "stop() requires that each HeldStream is empty");
   actor.header().stopping = has_calls ? 1 : 0;
@@ -82,6 +75,15 @@ void stage_trap_report(EffectStage& stage, const Delivery& delivery, TrapKind tr
 }
 
 }  // namespace
+
+Delivery upgrade_delivery(const Address& actor, std::uint64_t cause_seq, std::int64_t stamp_ns) {
+  return {.target = actor,
+          .message_type = upgrade_message_type,
+          .cause_seq = cause_seq,
+          .stamp_ns = stamp_ns,
+          .request = address_hash(actor) | 1U,
+          .sender = actor};
+}
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
                      const Placement& placement, InvocationMonitor::Options monitor)
@@ -140,6 +142,18 @@ std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const 
   return end_delivery(delivery, shard, trap);
 }
 
+/// Returns the trap for a message that its actor does not take at present, or else TrapKind::none.
+[[gnu::always_inline]] inline TrapKind ActorHost::admit_to_restricted(const Delivery& delivery) {
+  const ActorHeader& header = first_.header();
+  if (header.stopped != 0) return TrapKind::no_actor;
+  if (header.stopping != 0) {
+    if (!delivery.is_outcome() && !delivery.is_upgrade()) return TrapKind::no_actor;
+    stage_.note_stop();
+  }
+  if (header.awaits_upgrade == 0 || delivery.is_upgrade()) return TrapKind::none;
+  return TrapKind::upgrade_failed;
+}
+
 template <Path path>
 inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
@@ -155,10 +169,8 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
     add_actor(first_.actor, delivery.target);
   }
   first_.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
-  if (const ActorHeader& header = first_.header(); (header.stopped | header.stopping) != 0) [[unlikely]] {
-    // An actor whose stop waits for its open calls takes only their outcomes.
-    if (header.stopped != 0 || !is_outcome) return TrapKind::no_actor;
-    stage_.note_stop();
+  if (first_.header().is_restricted()) [[unlikely]] {
+    if (const TrapKind trap = admit_to_restricted(delivery); trap != TrapKind::none) return trap;
   }
 
   const bool is_observed = path == Path::general && observer_ != nullptr;
@@ -182,8 +194,9 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
   commit<path>(first_, shard, stage_.timers(),
                [this](bool is_hashed) { recorder_->commit(monitor_.current(), first_.arena, stage_, is_hashed); });
-  const bool has_more_to_apply = stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
-                                 (path == Path::general && delivery.role == MessageRole::retry);
+  if (path == Path::general && delivery.is_timer()) finish_timer(delivery);
+  if (path == Path::general && delivery.is_upgrade()) derived_.update_upgrade(first_.actor);
+  const bool has_more_to_apply = stage_.has_notes() || !stage_.timers().empty() || shard.is_watched;
   if (has_more_to_apply) [[unlikely]]
     finish_commit(delivery);
   return TrapKind::none;
@@ -229,6 +242,8 @@ inline void ActorHost::call_handler(ActorStep& step, Transaction& context, const
       calls.close(delivery);
     }
     calls.release_room();
+  } else if (is_from_actor && path == Path::general && delivery.is_timer()) {
+    fire_timer(delivery);
   }
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->prepare_stack();
@@ -287,12 +302,24 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (header.stopped != 0) [[unlikely]] {
     note_stop(step.actor);
   } else if (!timers.empty()) {
-    derived_.add_timers(header, timers);
+    derived_.add_timers(step.actor, timers);
     if (recorder_ != nullptr) recorder_->record_timers(header);
   }
 }
 
-// The rare ends of a delivery.
+// The rare parts of a delivery.
+
+/// Removes the timer, or moves it to its next deadline. A rollback of the handler undoes that.
+[[gnu::noinline]] void ActorHost::fire_timer(const Delivery& timer) {
+  next_firing_ns_ = timers_of(first_.actor).fire(timer.timer, timer.stamp_ns);
+}
+
+/// Follows the commit of a timer's handler, or of the retry of a stuck call.
+[[gnu::noinline]] void ActorHost::finish_timer(const Delivery& timer) {
+  if (timer.is_outcome() || was_timer_stuck_) derived_.stuck_handlers().erase(timer.target, timer.timer);
+  if (!timer.is_outcome() && next_firing_ns_)
+    derived_.timers().add({*next_firing_ns_, timer.target, timer.timer, first_.header().born});
+}
 
 [[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
   const TrapKind trap = detail::pending_trap();
@@ -326,7 +353,7 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
 [[gnu::noinline]] void ActorHost::prepare_commit(const Delivery& delivery) {
   if (detail::pending_trap() != TrapKind::none) return;
   if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
-  if (stage_.has_stopped()) check_stop(first_.actor, delivery.is_outcome());
+  if (stage_.has_stopped()) check_stop(first_.actor, delivery);
   if (delivery.is_runaway) check_runaway(delivery);
   if (!first_.actor.type->indexes.empty()) derived_.update_indexes(first_.actor);
 }
@@ -346,7 +373,6 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
 
 /// Finishes a handler whose own actor has just committed.
 [[gnu::noinline]] void ActorHost::finish_commit(const Delivery& delivery) {
-  if (delivery.role == MessageRole::retry) derived_.stuck_calls().erase(delivery.target, delivery.timer);
   random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
   if (stage_.has_link_state_or_due_save()) [[unlikely]] {
@@ -379,15 +405,19 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
     if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
     source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
+    source.invocation = monitor_.current().id;
+    source.has_client = !delivery.requester.is_none() || delivery.request == 0;
     // The first handler may have replaced the trap of an invoked one.
     const Frame* const frame = trap == frame_trap_ ? failed_frame_ : nullptr;
     if (frame == nullptr) {
       traps_.report(source, trap, context_.log_);
     } else {
-      const Delivery& invoked = frame->delivery;
-      traps_.report(
-          {invoked.target, invoked.message_type, source.seq, request, source.outcome_handler, invoked.payload, &source},
-          trap, context_.log_);
+      TrapReporter::Source invoked = source;
+      invoked.actor = frame->delivery.target;
+      invoked.message_type = frame->delivery.message_type;
+      invoked.payload = frame->delivery.payload;
+      invoked.transaction = &source;
+      traps_.report(invoked, trap, context_.log_);
     }
   }
   if (failed_frame_ != nullptr && frame_trap_ == TrapKind::refused)
@@ -403,10 +433,37 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     recorder_->record_failure(monitor_.current(), delivery.target.string_key, trap, stage_.staged());
   if (delivery.is_outcome()) {
     store_stuck_call(delivery, shard, trap);
-  } else if (trap == TrapKind::skipped && delivery.is_timer()) {
-    change_actor(shard, shard.memory.find(delivery.target),
-                 [&](const Actor& actor) { timers_of(actor).note_skip(delivery.timer); });
+  } else if (delivery.is_timer()) {
+    note_stuck_timer(delivery, shard, trap);
+  } else if (delivery.is_upgrade()) {
+    note_failed_upgrade(delivery.target, shard, trap);
   }
+}
+
+/// Schedules the next attempt of a timer whose handler has failed.
+[[gnu::noinline]] void ActorHost::note_stuck_timer(const Delivery& timer, Shard& shard, TrapKind trap) {
+  const bool has_crashed = monitor_.is_skipped(monitor_.current().id, timer);
+  change_actor(shard, shard.memory.find(timer.target), [&](const Actor& actor) {
+    ActorTimers timers = timers_of(actor);
+    if (actor.header().stopping != 0) {  // The stop deletes the timer anyway.
+      timers.cancel(timer.timer);
+      return derived_.stuck_handlers().erase(timer.target, timer.timer);
+    }
+
+    timers.note_failure(timer.timer, timer.stamp_ns, trap, has_crashed);
+    const TimerSlot& slot = *timers.find_slot(timer.timer);
+    derived_.stuck_handlers().put(StuckHandler::of_timer(timer.target, slot));
+    if (slot.deadline_ns != TimerSlot::never)
+      derived_.timers().add({slot.deadline_ns, timer.target, timer.timer, actor.header().born});
+  });
+}
+
+/// upgraded() reads only its own actor, which nothing else can change now. So it is not retried automatically.
+[[gnu::noinline]] void ActorHost::note_failed_upgrade(const Address& address, Shard& shard, TrapKind trap) {
+  change_actor(shard, shard.memory.find(address), [&](const Actor& actor) {
+    actor.header().upgrade_trap = trap;
+    derived_.update_upgrade(actor);
+  });
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
@@ -419,10 +476,9 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     ActorCalls calls = calls_of(actor);
     const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
     const std::uint16_t attempts = calls.count_failure(id, trap);
-    derived_.stuck_calls().put({outcome.target, id, *calls.find(id)});
+    derived_.stuck_handlers().put(StuckHandler::of_call(outcome.target, id, *calls.find(id)));
     const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt;
-    const std::int64_t deadline_ns =
-        is_retried ? outcome.stamp_ns + outcome_retry_delay_ns(attempts) : ActorCalls::never;
+    const std::int64_t deadline_ns = is_retried ? outcome.stamp_ns + retry_delay_ns(attempts) : TimerSlot::never;
     calls.retry_at(id, deadline_ns);
     stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
     if (is_retried) derived_.timers().add({deadline_ns, outcome.target, id, actor.header().born});
@@ -489,7 +545,9 @@ void ActorHost::remove_stopped() {
     Shard& shard = shard_of(address);
     if (loader_ != nullptr) loader_->load_arena(shard.number, shard.memory.arena_count() - 1);  // It fills the gap.
     if (has_failed_to_load()) return;
-    shard.memory.remove(shard.memory.find(address));
+    const std::uint32_t index = shard.memory.find(address);
+    shard.memory.remove(index);
+    derived_.upgrades().renumber(shard.number, shard.memory.arena_count(), index);
   }
   actor_count_ -= stopped_.size();
   stopped_.clear();
@@ -539,10 +597,13 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& chan
   if (index == ShardMemory::none) [[unlikely]]
     return invoke_new_actor(frame, shard, dispatch);
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
-  // An actor whose stop waits for its open calls may still invoke itself.
-  const bool is_gone = (header.stopped | header.stopping) != 0 && (header.stopped != 0 || target != cause.target);
-  if (is_gone) [[unlikely]]
-    return reject(frame, TrapKind::no_actor);
+  if (header.is_restricted()) [[unlikely]] {
+    // An actor whose stop waits for its open calls may still invoke itself.
+    if (header.stopped != 0 || (header.stopping != 0 && target != cause.target))
+      return reject(frame, TrapKind::no_actor);
+    if (header.upgrade_trap != TrapKind::none) return reject(frame, TrapKind::upgrade_failed);
+    if (header.awaits_upgrade != 0) return invoke_waiting(frame, shard, index, dispatch);
+  }
   frame.participant = participants_.find(shard, index);
   if (frame.participant != nullptr || &header == &first_.header()) [[unlikely]]
     return invoke_again(frame, shard, dispatch);
@@ -577,6 +638,28 @@ inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t
   return reject(frame, TrapKind::misuse);
 }
 
+/// Runs an actor's upgraded(), and then the invoked handler. If the transaction fails, the actor keeps waiting.
+[[gnu::noinline]] const std::byte* ActorHost::invoke_waiting(Frame& frame, Shard& shard, std::uint32_t index,
+                                                             const Application::Dispatch& dispatch) {
+  const Application::Dispatch& upgrade = application_.dispatch(dispatch.type->id, upgrade_message_type);
+  if (upgrade.handles[0] == nullptr) return reject(frame, TrapKind::upgrade_failed);
+  add_participant(frame, shard, index, dispatch);
+  Participant& participant = *frame.participant;
+
+  const Delivery invoked = frame.delivery;
+  frame.delivery = upgrade_delivery(invoked.target, invoked.cause_seq, invoked.stamp_ns);
+  frame.delivery.is_invoked = true;
+  if (run_invoked<Visit::first>(frame, participant, shard, upgrade) == nullptr) return nullptr;
+  participant.upgrade_send_bytes = participant.sends.size();
+  has_participant_output_ = true;
+
+  frame.delivery = invoked;
+  ++services_.invocations[shard.number];
+  ++invoked_handlers_;
+  if (participant.header().is_restricted()) return reject(frame, TrapKind::no_actor);
+  return run_invoked<Visit::later>(frame, participant, shard, dispatch);
+}
+
 /// Fails the transaction because the handler of `frame` cannot run. Returns null.
 [[gnu::noinline]] const std::byte* ActorHost::reject(Frame& frame, TrapKind trap) {
   detail::note_trap(trap, "");
@@ -605,7 +688,7 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
     const bool must_check_stop =
         visit != Visit::self && stage_.has_stopped() && detail::pending_trap() == TrapKind::none;
     if (must_check_stop) [[unlikely]]
-      check_stop(step.actor, /*is_outcome=*/false);
+      check_stop(step.actor, frame.delivery);
   });
   if (observer_ != nullptr) [[unlikely]]
     observer_->after(trap, trap == TrapKind::none ? stage_.staged_since(frame.mark) : std::span<std::byte>());
@@ -724,8 +807,14 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
   LOCKSTEP_ASSERT(std::ranges::all_of(participants_.all(), &ActorStep::is_closed),
                   "all actors of a transaction must commit before their output is applied");
   for (const Participant* const each : participants_.all()) {
-    if (!each->sends.empty())
-      services_.router->route_for_participant(each->sends, each->actor.address(), *each->shard, cause);
+    std::span<const std::byte> sends = each->sends;
+    if (each->upgrade_send_bytes) [[unlikely]] {
+      const Delivery upgrade = upgrade_delivery(each->actor.address(), cause.cause_seq, cause.stamp_ns);
+      services_.router->route(sends.first(*each->upgrade_send_bytes), upgrade, *each->shard);
+      sends = sends.subspan(*each->upgrade_send_bytes);
+      derived_.update_upgrade(each->actor);
+    }
+    if (!sends.empty()) services_.router->route_for_participant(sends, each->actor.address(), *each->shard, cause);
     note_committed(*each, each->has_events, each->timers);
   }
   const bool may_reply_later = stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0;
@@ -784,7 +873,7 @@ void ActorHost::close() {
 
 // Timers.
 
-std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns) {
+std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Shard& shard) {
   const std::uint32_t index = DerivedState::find_owner(entry, shard);
   if (index == ShardMemory::none) return std::nullopt;
   shard.memory.attach(first_.arena, index);
@@ -803,13 +892,9 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
                     .failure = call.failure,
                     .call_request = call.request()};
   }
-  // Remove or reschedule the timer, and commit that change before the handler runs. Otherwise the rollback of a failed
-  // handler would make the timer due again, forever.
-  change_actor(shard, index, [&](const Actor& actor) {
-    if (const auto next_ns = timers_of(actor).fire(entry.id, now_ns))
-      derived_.timers().add({*next_ns, entry.actor, entry.id, entry.born});
-  });
+  was_timer_stuck_ = timers_of(first_.actor).find_slot(entry.id)->is_stuck();
   if (TimerSlot::is_compaction(due.message_type, timer_payload_.size())) [[unlikely]] {
+    change_actor(shard, index, [&](const Actor& actor) { timers_of(actor).cancel(entry.id); });
     compactor_->resume(address, frame_at<std::uint64_t>(timer_payload_));
     return std::nullopt;
   }
@@ -908,24 +993,41 @@ void ActorHost::renew_streams(std::uint64_t batch) {
 void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,
                         std::int64_t now_ns) {
   const std::uint32_t index = find_arena(shard, address);
-  if (!derived_.stuck_calls().find(address, id)) return;
+  const std::optional<StuckHandler> stuck = derived_.stuck_handlers().find(address, id);
+  if (!stuck) return;
   change_actor(shard, index, [&](const Actor& actor) {
-    ActorCalls calls = calls_of(actor);
-    if (resolution == control::Resolution::discard) {
-      calls.remove(id);
-      derived_.stuck_calls().erase(address, id);
-      if (calls.has_any() || actor.header().stopping == 0) return;
-      actor.header().stopping = 0;
-      actor.header().stopped = has_held_events(actor) ? 0 : 1;
-      return;
-    }
-    if (resolution == control::Resolution::abandon) calls.abandon(id);
-    if (resolution == control::Resolution::fail) calls.fail(id);
-    if (calls.next_attempt_ns(id) <= now_ns) return;
-    calls.retry_at(id, now_ns);
-    derived_.timers().add({now_ns, address, id, actor.header().born});
+    if (stuck->kind == StuckHandler::Kind::upgrade) return resolve_upgrade(actor, resolution);
+    resolve_timer(actor, *stuck, resolution, now_ns);
   });
   if (first_.header().stopped != 0) note_stop(first_.actor);
+}
+
+/// Also takes a stuck call, which is stored as a timer.
+void ActorHost::resolve_timer(const Actor& actor, const StuckHandler& stuck, control::Resolution resolution,
+                              std::int64_t now_ns) {
+  ActorTimers timers = timers_of(actor);
+  ActorCalls calls = calls_of(actor);
+  if (resolution == control::Resolution::discard) {
+    timers.cancel(stuck.id);
+    derived_.stuck_handlers().erase(stuck.actor, stuck.id);
+    if (calls.has_any() || actor.header().stopping == 0) return;
+    actor.header().stopping = 0;
+    actor.header().stopped = has_held_events(actor) ? 0 : 1;
+    return;
+  }
+
+  const bool is_call = stuck.kind == StuckHandler::Kind::call;
+  if (is_call && resolution == control::Resolution::abandon) calls.abandon(stuck.id);
+  if (is_call && resolution == control::Resolution::fail) calls.fail(stuck.id);
+  if (timers.deadline_ns(stuck.id) <= now_ns) return;
+  timers.retry(stuck.id, now_ns);
+  derived_.timers().add({timers.deadline_ns(stuck.id), stuck.actor, stuck.id, actor.header().born});
+}
+
+void ActorHost::resolve_upgrade(const Actor& actor, control::Resolution resolution) {
+  actor.header().upgrade_trap = TrapKind::none;
+  if (resolution == control::Resolution::discard) actor.header().awaits_upgrade = 0;
+  derived_.update_upgrade(actor);
 }
 
 /// Returns the address of the actor in a snapshot's image, if shard `number` can take it.

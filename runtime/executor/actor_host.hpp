@@ -7,7 +7,10 @@
 /// A handler that throws, exhausts its actor's memory or exceeds a limit is rolled back, including its writes,
 /// allocations, timers, counters, effects and the creation of the actor. Only a failure report (`trap`) remains. If the
 /// message was a call, that report is the call's outcome. If the handler was answered() or failed(), the outcome is
-/// stored and retried by a timer (actors/src/messages/calls.hpp).
+/// stored and retried by a timer (actors/src/messages/calls.hpp). A timer whose handler fails is retried too.
+///
+/// An actor that waits for upgraded() runs no other handler. The Executor delivers upgraded() before a message to such
+/// an actor, and invoke() runs it inside the transaction.
 ///
 /// A handler and those that it invokes (lockstep/transaction.hpp) are one transaction. The ActorStep of each actor
 /// stays open until the first handler returns. All steps are then committed, which cannot fail, or all are undone.
@@ -56,6 +59,9 @@ enum class Path : std::uint8_t {
   message,  ///< A message from an actor, in such a batch.
   general,
 };
+
+/// Returns the delivery that runs an actor's upgraded(). Like a timer's, it has no client and starts a cascade.
+[[nodiscard]] Delivery upgrade_delivery(const Address& actor, std::uint64_t cause_seq, std::int64_t stamp_ns);
 
 class ActorHost final : private detail::Invoker {
  public:
@@ -109,7 +115,7 @@ class ActorHost final : private detail::Invoker {
   /// Does the rest of the deliver() that was abandoned, and returns its result.
   [[nodiscard]] std::span<const std::byte> finish_after_jump();
 
-  /// Applies an operator's decision to a stuck call of an actor in `shard`. Does nothing if there is no such call.
+  /// Applies an operator's decision to a StuckHandler of an actor in `shard`. Does nothing if there is none.
   void resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);
 
   /// Makes all earlier positions in the actors' streams invalid, as if the actors had been created in `batch`. The host
@@ -135,11 +141,9 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] HostedObjects& hosted() { return hosted_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
-  /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
-  /// whose payload is valid until the next call. Returns nullopt if the timer was cancelled or is a compaction's.
-  [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns);
-  /// Returns the timers that the latest handler set. After a failed answered() or failed(), returns its retry.
-  [[nodiscard]] std::span<const StagedTimer> new_timers() const { return stage_.timers(); }
+  /// Returns the message of a due timer of an actor in `shard`. Its payload is valid until the next call. Returns
+  /// nullopt if the timer was cancelled or is a compaction's.
+  [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, Shard& shard);
 
   /// Sets a timer that passes `spare_bytes` to Compactor::resume() in the next batch. Does nothing if the actor has no
   /// room for a timer. Call at the end of a batch, whose last timestamp is `now_ns`.
@@ -221,14 +225,24 @@ class ActorHost final : private detail::Invoker {
   // The handler of the delivered message.
   template <Path path>
   [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
+  [[nodiscard]] TrapKind admit_to_restricted(const Delivery& delivery);
+  void fire_timer(const Delivery& timer);
   void prepare_commit(const Delivery& delivery);
   void check_runaway(const Delivery& delivery);
   void finish_commit(const Delivery& delivery);
+  void finish_timer(const Delivery& timer);
   void save_due_objects();
   void roll_back(TrapKind trap, Shard& shard);
   [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
   void store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap);
+  void note_stuck_timer(const Delivery& timer, Shard& shard, TrapKind trap);
+  void note_failed_upgrade(const Address& address, Shard& shard, TrapKind trap);
+
+  // An operator's decisions.
+  void resolve_timer(const Actor& actor, const StuckHandler& stuck, control::Resolution resolution,
+                     std::int64_t now_ns);
+  void resolve_upgrade(const Actor& actor, control::Resolution resolution);
 
   // The life cycle of every handler.
   template <Path path, Visit visit>
@@ -259,6 +273,8 @@ class ActorHost final : private detail::Invoker {
   void add_participant(Frame& frame, Shard& shard, std::uint32_t index, const Application::Dispatch& dispatch);
   [[nodiscard]] const std::byte* invoke_new_actor(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
   [[nodiscard]] const std::byte* invoke_again(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* invoke_waiting(Frame& frame, Shard& shard, std::uint32_t index,
+                                                const Application::Dispatch& dispatch);
   [[nodiscard]] const std::byte* reject(Frame& frame, TrapKind trap);
   template <Visit visit>
   [[nodiscard]] const std::byte* run_invoked(Frame& frame, ActorStep& step, Shard& shard,
@@ -289,7 +305,9 @@ class ActorHost final : private detail::Invoker {
   DerivedState derived_{application_, shards_};
   std::uint64_t actor_count_ = 0;
   std::vector<std::byte> timer_payload_;
-  std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
+  bool was_timer_stuck_ = false;                // Of the latest timer, like the next field.
+  std::optional<std::int64_t> next_firing_ns_;  // Set if it is periodic.
+  std::vector<Address> stopped_;                // Actors that stopped in the current batch, in order.
   Services services_;
   ActorLoader* loader_ = nullptr;
   TrapReporter traps_{application_};

@@ -15,7 +15,7 @@ class ActorLoader {
   virtual void load(const Address& actor) = 0;
   virtual void load_arena(std::uint32_t shard, std::uint32_t index) = 0;
   virtual void load_type(std::uint32_t actor_type) = 0;
-  /// Loads the actors with a timer that is due at `now_ns`.
+  /// Loads the actors with a timer that is due at `now_ns`, and those that wait for upgraded().
   virtual void load_due(std::int64_t now_ns) = 0;
   /// Loads the actors with a timer that awaits the end of `session`.
   virtual void load_awaiting(std::uint64_t session) = 0;

@@ -49,6 +49,7 @@ ActorMetrics::ActorMetrics(const Application& application)
   for (const ActorType& type : types_) {
     for (const Handler& handler : type.handlers) used.push_back(&application.dispatch(type.id, handler.message_type));
     for (const CallType& call : type.calls) used.push_back(&application.dispatch(type.id, call.request_type));
+    if (type.upgraded_from != 0) used.push_back(&application.dispatch(type.id, upgrade_message_type));
   }
   if (used.empty()) return;
   const auto [first, last] = std::ranges::minmax(used);

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/purse.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"
@@ -300,10 +300,10 @@ TEST_CASE("an actor whose memory is full keeps the outcomes of all its calls if 
     replica.run(journal.seal(0));
     CHECK(replica.host(0).traps().count(TrapKind::arena_exhausted) > 0);
     CHECK(hoarder().calls > 0);
-    CHECK(replica.host(0).stuck_calls().size() == hoarder().calls);
+    CHECK(replica.host(0).stuck_handlers().calls() == hoarder().calls);
     CHECK(replica.host(0).find(ref<Hoarder>(1).address())->arena->image().size() <= Hoarder::arena_bytes);
     replica.run(journal.seal(2'000'000'000));
-    CHECK(replica.host(0).stuck_calls().size() == 0);
+    CHECK(replica.host(0).stuck_handlers().calls() == 0);
     CHECK(hoarder().answers == hoarder().calls);
   }
 }

@@ -2,10 +2,11 @@
 #pragma once
 
 /// DerivedState holds what an executor computes from its actors' state, so that it need not search them: the actors
-/// that queries can list, their index entries, their timers, their stuck calls and the stopped links. None of it is
-/// hashed, saved or rolled back. restore() rebuilds it from the state, and audit() compares it with the state.
+/// that queries can list, their index entries, their timers, their stuck handlers, the actors that wait for upgraded()
+/// and the stopped links. None of it is hashed, saved or rolled back. restore() rebuilds it from the state, and audit()
+/// compares it with the state.
 ///
-/// Executor thread only, except for stuck_calls() and stopped_links().
+/// Executor thread only, except for stuck_handlers(), waiting_actors() and stopped_links().
 
 #include <cstdint>
 #include <mutex>
@@ -19,8 +20,9 @@
 #include "runtime/executor/index_entries.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/string_sorter.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/executor/timer_index.hpp"
+#include "runtime/executor/upgrade_queue.hpp"
 
 namespace lockstep {
 
@@ -51,8 +53,10 @@ class DerivedState {
   void update_indexes(const Actor& actor);
   /// Adds all pending timers of an actor.
   void schedule_timers(const Actor& actor);
-  /// Adds the timers that a committed handler has set.
-  void add_timers(const ActorHeader& actor, std::span<const StagedTimer> timers);
+  /// Adds the timers that a committed handler has set, and forgets the stuck ones that it has cancelled.
+  void add_timers(const Actor& actor, std::span<const StagedTimer> timers);
+  /// Records whether an actor waits for upgraded(), and whether that handler has failed.
+  void update_upgrade(const Actor& actor);
   /// Records whether a GroupLink has stopped.
   void update_link(const Actor& link);
 
@@ -60,13 +64,23 @@ class DerivedState {
   [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
   /// Returns the entries of the actors in the Indexes of their types.
   [[nodiscard]] const IndexEntries& index_entries() const { return index_entries_; }
-  [[nodiscard]] StuckCalls& stuck_calls() { return stuck_calls_; }
+  [[nodiscard]] StuckHandlers& stuck_handlers() { return stuck_handlers_; }
+  [[nodiscard]] UpgradeQueue& upgrades() { return upgrades_; }
+  /// Returns the number of actors that wait for upgraded(), including those for which it has failed.
+  [[nodiscard]] std::uint64_t waiting_actors() const {
+    return upgrades_.size() + stuck_handlers_.count(StuckHandler::Kind::upgrade);
+  }
   /// Returns the names of the groups whose links have stopped.
   [[nodiscard]] std::set<std::string> stopped_links() const;
 
   [[nodiscard]] TimerIndex& timers() { return timers_; }
   /// Returns the arena of the actor that set a timer, or ShardMemory::none if the timer is not pending.
   [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
+  [[nodiscard]] bool has_due(std::int64_t now_ns) const {
+    return !timers_.empty() && timers_.earliest().deadline_ns <= now_ns;
+  }
+  /// Appends the timers that are due to `due`, in order. Leaves out the repeated entries of one timer.
+  void take_due(std::int64_t now_ns, std::vector<TimerIndex::Entry>& due);
   /// Returns false if the timer was cancelled.
   [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry) const {
     return find_owner(entry, shards_.of(entry.actor)) != ShardMemory::none;
@@ -89,7 +103,8 @@ class DerivedState {
   TimerIndex timers_;
   std::set<Address> listed_;
   IndexEntries index_entries_;
-  StuckCalls stuck_calls_;
+  StuckHandlers stuck_handlers_;
+  UpgradeQueue upgrades_;
   mutable std::mutex links_mutex_;  // Guards stopped_links_.
   std::set<std::string> stopped_links_;
   bool is_bulk_loading_ = false;

@@ -4,11 +4,11 @@
 /// Applies committed batches to a subset of the shards (groups of actors). Driven by step(), which never blocks.
 ///
 /// A batch runs in rounds, and the node's executors wait for each other after each round. The first round handles actor
-/// messages left over from the previous batch, then due timers, then the batch's records. Each later round delivers the
-/// messages sent in the round before. If a round sends none, the batch ends. Otherwise it ends after `max_rounds`, and
-/// undelivered messages carry over to the next batch. A round that sends many messages is split into passes (see
-/// backlog.hpp). No message is dropped. At the end, a request without a reply gets an empty one, unless one of its own
-/// messages carries over.
+/// messages left over from the previous batch, then due timers, then some upgraded() handlers, then the batch's
+/// records. Each later round delivers the messages sent in the round before. If a round sends none, the batch ends.
+/// Otherwise it ends after `max_rounds`, and undelivered messages carry over to the next batch. A round that sends many
+/// messages is split into passes (see backlog.hpp). No message is dropped. At the end, a request without a reply gets
+/// an empty one, unless one of its own messages carries over.
 ///
 /// A handler's output is queued before the next handler runs. If an outgoing queue is full, step() drains the incoming
 /// queues before returning, so that two executors cannot deadlock.
@@ -68,6 +68,10 @@ class Executor {
     /// Optional, by shard. digest_shards() adds the handlers since its last call.
     std::span<Counter> shard_loads = {};
   };
+
+  /// The number of upgraded() handlers that a batch runs, besides those of the actors that get a message. The shards
+  /// share it equally, and each runs at least one.
+  static constexpr std::uint32_t upgrades_per_batch = 512;
 
   explicit Executor(const Options& options);
   Executor(const Executor&) = delete;
@@ -129,6 +133,7 @@ class Executor {
     idle,
     deferred,
     timers,
+    upgrades,
     records,
     messages,
     backlog,
@@ -175,6 +180,12 @@ class Executor {
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
   void notify(std::uint64_t session, RouteId route, SessionEvent event);
+  [[nodiscard]] bool run_upgrades();
+  [[nodiscard]] std::uint32_t find_queued(const Address& actor, const Shard& shard);
+  [[nodiscard]] std::uint32_t find_queued(const TimerIndex::Entry& timer, const Shard& shard);
+  [[nodiscard]] bool upgrade_first(const auto& target, Shard& shard);
+  [[nodiscard]] bool upgrade_on_arrival(const Envelope& message);
+  void run_upgrade(Shard& shard, std::uint32_t index);
   [[nodiscard]] bool run_timers();
   void run_timer(const TimerIndex::Entry& entry, Shard& shard);
   void run_deferred();
@@ -221,12 +232,13 @@ class Executor {
   bool is_prepared_ = false;
   bool take_snapshot_ = false;
   bool is_checkpoint_ = false;
+  bool needs_general_path_ = false;
   const std::byte* next_record_ = nullptr;
   const std::byte* records_end_ = nullptr;
   Delivery request_;
   Delivery message_;
-  std::uint8_t message_key_units_ = 0;  // Not 0 if message_ holds a string key.
-  std::optional<Delivery> timer_;
+  std::uint8_t message_key_units_ = 0;             // Not 0 if message_ holds a string key.
+  std::optional<Delivery> timer_;                  // Or the delivery of an upgraded().
   const SelectedRecord* next_selected_ = nullptr;  // The part of selected_ that has not run. It precedes next_record_.
   const SelectedRecord* selected_end_ = nullptr;
   bool selects_records_ = false;
@@ -236,10 +248,12 @@ class Executor {
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
+  std::size_t next_upgrade_ = 0;  // Counts the turns for upgraded(), which go to one shard after the other.
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
   std::size_t next_deferred_ = 0;        // Offset of the next message in the last of those shards.
   std::optional<Backlog::Work> work_;    // The running item of the backlog, which its blocked output refers to.
+  bool has_unstarted_work_ = false;      // work_ has waited for the upgraded() of its actor.
   std::vector<const Envelope*> unreported_;
   std::vector<EffectRouter::Waiting> unanswered_;
 
@@ -247,7 +261,6 @@ class Executor {
   DeliveryObserver* observer_ = nullptr;
   InvocationId pause_invocation_;
   std::uint64_t pause_seq_ = 0;
-  bool is_observed_ = false;  // The batch needs Path::general.
   bool is_paused_ = false;
 
   std::optional<TimerIndex::Entry> earliest_timer_;  // It was pending at the end of the previous batch.

@@ -252,18 +252,22 @@ TEST_CASE("a request without a session gets one result, whether its actor messag
   }
 }
 
-TEST_CASE_FIXTURE(WorkerFixture, "only consecutive skipped firings cancel a periodic timer") {
+TEST_CASE_FIXTURE(WorkerFixture, "only consecutive skipped firings suspend a periodic timer") {
   const Actor& actor = *run.replica.host(0).find(ref<Worker>(1).address());
   const FinalStep step(*actor.arena);
   ActorTimers timers(*actor.arena, actor.header());
   const TimerId id = timers.set(0, 1, message_id<Alarm>, {});
   std::int64_t now_ns = 0;
   for (const bool is_skipped : {true, false, true, false, false, true, true}) {
-    REQUIRE(timers.find(id).has_value());
-    now_ns = timers.fire(id, now_ns).value();
-    if (is_skipped) timers.note_skip(id);
+    REQUIRE(timers.deadline_ns(id) == now_ns);
+    if (is_skipped) {
+      timers.note_failure(id, now_ns, TrapKind::skipped, /*has_crashed=*/true);
+    } else {
+      timers.fire(id, now_ns);
+    }
+    ++now_ns;
   }
-  CHECK_FALSE(timers.find(id).has_value());
+  CHECK(timers.deadline_ns(id) == TimerSlot::never);
 }
 
 TEST_CASE("a long chain of actor messages continues in later batches with any number of executors") {
@@ -350,15 +354,15 @@ TEST_CASE("timers fire once, in deadline order, unless cancelled") {
   CHECK(alarms(3) == 4);  // Four handler calls: start(), Op::alarm, Op::cancel and the request in alarms().
 }
 
-TEST_CASE("a timer is removed even if its handler fails") {
+TEST_CASE("a timer whose handler fails is postponed") {
   WorkerFixture test;
   test.submit(Op::alarm, 10, Worker::failing_alarm);
   const Checkpoint before = test.run.replica.end();
   test.load.advance(10);
   test.run.run(test.load.seal());
-  CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
+  CHECK(test.run.replica.next_due_ns() == 1010 + retry_delay_ns(1));
   CHECK(test.run.replica.end().effects != before.effects);
-  CHECK(test.run.replica.end().root != before.root);  // Removing the timer changed the state hash.
+  CHECK(test.run.replica.end().root != before.root);  // Postponing the timer changed the state hash.
   test.submit(Op::reply);
   CHECK(test.run.last<Done>().a() == 4);  // Four handler calls: start() and three requests.
 }

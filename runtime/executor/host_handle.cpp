@@ -73,8 +73,12 @@ TrapReporter& HostHandle::traps() const {
 EvidenceRecorder* HostHandle::recorder() const {
   return host_->recorder();
 }
-const StuckCalls& HostHandle::stuck_calls() const {
-  return host_->derived().stuck_calls();
+const StuckHandlers& HostHandle::stuck_handlers() const {
+  return host_->derived().stuck_handlers();
+}
+
+std::uint64_t HostHandle::queued_upgrades() const {
+  return host_->derived().upgrades().size();
 }
 std::set<std::string> HostHandle::stopped_links() const {
   return host_->derived().stopped_links();

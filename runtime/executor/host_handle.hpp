@@ -28,7 +28,7 @@ class EvidenceRecorder;
 class HandlerEnvironment;
 class InvocationObserver;
 class LogSink;
-class StuckCalls;
+class StuckHandlers;
 class TrapReporter;
 struct Participant;
 
@@ -71,7 +71,9 @@ class HostHandle {
   [[nodiscard]] TrapReporter& traps() const;
   [[nodiscard]] EvidenceRecorder* recorder() const;
   /// Thread-safe.
-  [[nodiscard]] const StuckCalls& stuck_calls() const;
+  [[nodiscard]] const StuckHandlers& stuck_handlers() const;
+  /// Returns the number of actors whose upgraded() is due. That leaves out those for which it has failed. Thread-safe.
+  [[nodiscard]] std::uint64_t queued_upgrades() const;
   /// Returns the names of the groups whose links have stopped. Thread-safe.
   [[nodiscard]] std::set<std::string> stopped_links() const;
   /// See Compactor::find_receipt(). Thread-safe.

@@ -12,6 +12,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -28,6 +29,8 @@ struct Participant : ActorStep {
   bool has_events = false;
   std::vector<std::byte> sends;  ///< Its effects.
   std::vector<StagedTimer> timers;
+  /// Set if the transaction has run the actor's upgraded(). That handler's messages are the first bytes of `sends`.
+  std::optional<std::size_t> upgrade_send_bytes;
 
  private:
   friend class Participants;
@@ -67,13 +70,14 @@ class Participants {
   [[nodiscard]] std::span<Participant* const> all() const { return {in_order_.data(), count_}; }
 
   /// Removes all participants. Their `actor` is valid until the next add(). Unless `has_output`, the caller guarantees
-  /// that `has_events` is false and their lists are empty.
+  /// that their flags are unset and their lists are empty.
   void clear(bool has_output) {
     for (Participant* const each : all()) {
       if (has_output) [[unlikely]] {
         each->has_events = false;
         each->sends.clear();
         each->timers.clear();
+        each->upgrade_send_bytes.reset();
       }
       each->arena.undo_log().shrink_if_above(kept_undo_bytes);
       *each->bucket_ = nullptr;

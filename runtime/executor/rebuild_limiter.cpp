@@ -7,6 +7,14 @@
 #include "runtime/executor/executor.hpp"
 
 namespace lockstep {
+namespace {
+
+/// Returns true if the sender learns of a trap, or if the message is retried.
+bool may_reject(const Delivery& delivery) {
+  return notifies_sender(delivery) || (delivery.is_timer() && !delivery.is_outcome());
+}
+
+}  // namespace
 
 void RebuildLimiter::charge_client(const detail::LiveObject& live) const {
   RequestBans* const bans = executor_.options().monitor.request_bans;
@@ -32,7 +40,7 @@ void RebuildLimiter::charge_client(const detail::LiveObject& live) const {
 }
 
 void RebuildLimiter::charge_batch(const Arena& arena, const detail::LiveObject& live) {
-  if (live.estimated_ns < min_charged_ns || !notifies_sender(executor_.host().delivery())) return;
+  if (live.estimated_ns < min_charged_ns || !may_reject(executor_.host().delivery())) return;
 
   forget_earlier_batch();
   Cost& cost = costs_[key_of(arena)];
@@ -46,7 +54,7 @@ void RebuildLimiter::check_use(const Arena& arena) {
   if (costs_.empty()) return arena.live_objects()->check_uses(false);
 
   const auto found = costs_.find(key_of(arena));
-  if (found == costs_.end() || !notifies_sender(executor_.host().delivery())) return;
+  if (found == costs_.end() || !may_reject(executor_.host().delivery())) return;
   if (found->second.rebuilds > RequestBans::free_rebuilds && found->second.estimated_ns > RequestBans::free_rebuild_ns)
     detail::trap(TrapKind::skipped, "this type of request has just caused several rebuilds of a hosted object");
 }

@@ -6,7 +6,8 @@
 /// 1. It charges each rebuild to the RequestBans, so that the perimeter soon rejects the client's request.
 /// 2. A ban cannot stop what is already in the journal. Within one batch, the limiter therefore makes a request trap
 ///    once the same request of the same principal has caused a few slow rebuilds of the actor's objects. This changes
-///    results, so it depends only on the journal, and never on a measurement.
+///    results, so it depends only on the journal, and never on a measurement. The same holds for the
+///    timers of one message type, which are retried later.
 ///
 /// Executor thread only.
 

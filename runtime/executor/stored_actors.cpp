@@ -19,6 +19,7 @@ static_assert(ImageIndexer::actor_header_at == sizeof(ArenaHeader));
 static_assert(ImageIndexer::key_offset_at == sizeof(ArenaHeader) + offsetof(ActorHeader, key_offset));
 static_assert(ImageIndexer::timer_slots_at == sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots));
 static_assert(ImageIndexer::timer_capacity_at == sizeof(ArenaHeader) + offsetof(ActorHeader, timer_capacity));
+static_assert(ImageIndexer::awaits_upgrade_at == sizeof(ArenaHeader) + offsetof(ActorHeader, awaits_upgrade));
 static_assert(ImageIndexer::stored_key_bytes == sizeof(StringKey) && sizeof(ImageIndexer::Timer) == sizeof(TimerSlot));
 static_assert(offsetof(ImageIndexer::Timer, deadline_ns) == offsetof(TimerSlot, deadline_ns));
 static_assert(offsetof(ImageIndexer::Timer, period_ns) == offsetof(TimerSlot, period_ns));
@@ -43,7 +44,7 @@ Result<void> StoredActors::read_keys_from_images() {
   if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", reader_.path(), manifest.error()));
   std::set<std::uint32_t> with_strings;
   for (const auto& [name, state] : manifest->states())
-    if (!manifest->keys(name).is_integer()) with_strings.insert(name_id(name));
+    if (!manifest->keys(name).is_integer()) with_strings.insert(manifest->actor_id(name));
   if (with_strings.empty()) return {};
   for (const SnapshotArena& arena : reader_.arenas()) {
     StringKey key;
@@ -132,10 +133,11 @@ Result<std::span<const std::byte>> StoredActors::read(const Address& actor) {
 }
 
 Result<void> StoredActors::read(std::size_t entry, std::span<std::byte> into) {
-  const ActorSummary expected = summary_of(entry);
-  LOCKSTEP_TRY(reader_.read_image(reader_.arenas()[entry], into));
-  if (arena_digest(into) != expected.digest) return corrupt(expected.address, "does not match its hash");
-  if (address_in(into) != expected.address) return corrupt(expected.address, "belongs to another actor");
+  const SnapshotArena& arena = reader_.arenas()[entry];
+  const Address actor = address_of(entry);
+  LOCKSTEP_TRY(reader_.read_image(arena, into));
+  if (arena_digest(into) != arena.digest) return corrupt(actor, "does not match its hash");
+  if (address_in(into) != actor) return corrupt(actor, "belongs to another actor");
   return {};
 }
 
@@ -143,7 +145,7 @@ std::unexpected<Error> StoredActors::corrupt(const Address& actor, const char* d
   std::string type = std::to_string(actor.type);
   if (const auto manifest = Manifest::decode(reader_.manifest())) {
     for (const auto& [name, state] : manifest->states())
-      if (name_id(name) == actor.type) type = name;
+      if (manifest->actor_id(name) == actor.type) type = name;
   }
   return fail(
       ErrorCode::corrupt,

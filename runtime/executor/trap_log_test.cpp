@@ -29,6 +29,20 @@ TEST_CASE("the trap log shows a repeated trap once, and later the number of repe
   CHECK(traps.take_lines(TrapLog::group_lifetime_ms) == Lines{prefix + "no account 7"});
 }
 
+TEST_CASE("the trap log names the command that traces the invocation") {
+  TrapLog traps(1, "my data");
+  TrapReport timer = thrown("Alarm", "late");
+  timer.batch = 7;
+  timer.shard = 2;
+  timer.ordinal = 3;
+  timer.has_client = false;
+  traps.sink(0).on_trap(timer);
+
+  const std::string line = traps.take_lines(0).at(0);
+  CHECK(line.starts_with("invocation 7.2.3 a/1 trap exception in Alarm"));
+  CHECK(line.ends_with(" replay trace 7.2.3 --data 'my data'"));
+}
+
 TEST_CASE("a trap whose text varies does not hide a trap in another handler") {
   TrapLog traps(1);
   for (std::size_t i = 0; i < 200; ++i) traps.sink(0).on_trap(thrown("Noisy", std::string(i, 'x')));

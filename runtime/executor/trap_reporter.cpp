@@ -2,6 +2,7 @@
 #include "runtime/executor/trap_reporter.hpp"
 
 #include <algorithm>
+#include <cerrno>
 #include <chrono>
 #include <exception>
 #include <new>
@@ -140,6 +141,10 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   if (kind == TrapKind::null_pointer) name_absent_fields(source);
   report_.outcome_handler = source.outcome_handler;
   report_.limit = error.limit;
+  report_.batch = source.invocation.batch;
+  report_.shard = source.invocation.shard;
+  report_.ordinal = source.invocation.ordinal;
+  report_.has_client = source.has_client;
   report_.transaction_actor = nullptr;
   if (const Source* const first = source.transaction) {
     report_.transaction_actor = application_.actor(first->actor.type)->name;
@@ -206,7 +211,21 @@ void TrapLog::Sink::on_trap(const TrapReport& report) {
   unused->site = site;
   unused->text = text;
   unused->line = trap_line(report);
+  unused->invocation = {report.batch, report.shard, report.ordinal};
+  unused->has_client = report.has_client;
   unused->traps.store(1, std::memory_order_release);
+}
+
+std::string TrapLog::describe(Group& group) const {
+  std::string_view text = group.line->text();
+  text.remove_suffix(1);  // The newline.
+  if (!group.invocation.is_valid()) return fmt::format("seq {}", text);
+
+  const std::string id = group.invocation.text();
+  const std::string line =
+      group.has_client ? fmt::format("seq {}", text) : fmt::format("invocation {}{}", id, text.substr(text.find(' ')));
+  return fmt::format("{}; to see it, run: {} replay trace {} --data {}", line, shell_word(program_invocation_name), id,
+                     shell_word(data_));
 }
 
 std::vector<std::string> TrapLog::take_lines(std::int64_t now_ms) {
@@ -214,8 +233,7 @@ std::vector<std::string> TrapLog::take_lines(std::int64_t now_ms) {
   for (Sink& executor : sinks_) {
     for (Group& group : executor.groups) {
       if (group.traps.load(std::memory_order_acquire) == 0) continue;  // Pairs with the store in on_trap().
-      std::string line = fmt::format("seq {}", group.line->text());
-      line.pop_back();  // Removes the newline.
+      const std::string line = describe(group);
       if (!group.logged_ms) {
         group.logged_ms = now_ms;
         lines.push_back(line);

@@ -12,9 +12,11 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/metrics.hpp"
+#include "journal/format/invocation_id.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/log_sink.hpp"
 #include "lockstep/trap.hpp"
@@ -45,6 +47,8 @@ class TrapReporter {
     std::string_view outcome_handler = {};    ///< See TrapReport.
     std::span<const std::byte> payload = {};  ///< The message, if it is known.
     const Source* transaction = nullptr;      ///< The first handler of the transaction, if that is another one.
+    InvocationId invocation = {};             ///< See TrapReport, as for the next field.
+    bool has_client = true;
   };
   enum class Code : bool { handler, query };
 
@@ -101,7 +105,8 @@ class TrapLog {
   static constexpr std::size_t groups_per_site = 4;
   static constexpr std::size_t groups_per_executor = 128;
 
-  explicit TrapLog(std::uint32_t executors) : sinks_(executors) {}
+  /// `data` is the node's directory, for the command that traces a failed invocation.
+  explicit TrapLog(std::uint32_t executors, std::string data = {}) : sinks_(executors), data_(std::move(data)) {}
   ~TrapLog();
 
   [[nodiscard]] TrapSink& sink(std::uint32_t executor) { return sinks_[executor]; }
@@ -114,9 +119,11 @@ class TrapLog {
   struct Group {
     /// Number of similar handler failures, or 0 if the group is free. The executor raises it; take_lines() resets it.
     std::atomic<std::uint64_t> traps{0};
-    std::uint64_t site = 0;                 // Hash of the failure kind, actor type and message type. Executor only.
-    std::uint64_t text = 0;                 // Hash of the error text without its digits. Executor only.
-    std::optional<LogLine> line;            // The first failure. The executor writes it only while `traps` is 0.
+    std::uint64_t site = 0;       // Hash of the failure kind, actor type and message type. Executor only.
+    std::uint64_t text = 0;       // Hash of the error text without its digits. Executor only.
+    std::optional<LogLine> line;  // The first failure. The executor writes it only while `traps` is 0.
+    InvocationId invocation;      // Of that failure, like the next field.
+    bool has_client = true;
     std::optional<std::int64_t> logged_ms;  // When `line` was logged. Used only by take_lines().
 
     [[nodiscard]] bool count_if_in_use();
@@ -128,9 +135,11 @@ class TrapLog {
     std::atomic<std::uint64_t> without_group{0};  // Traps that were not logged because `groups` had no room for them.
   };
 
+  [[nodiscard]] std::string describe(Group& group) const;
   void log_after(std::int64_t elapsed_ms);
 
   std::vector<Sink> sinks_;
+  std::string data_;
   std::int64_t now_ms_ = 0;
   std::optional<PeriodicThread> thread_;
 };

@@ -73,7 +73,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
                                                           std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   const bool is_client_request = handler != nullptr && handler->from_clients && !handler->is_query();
-  if (!is_client_request) return Admission::unknown_type;
+  if (!is_client_request) return submit_to_renamed(message, arrival_ns);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
@@ -126,6 +126,20 @@ void Intake::flush() {
   for (ByteRing* ring : destinations_.queries) ring->publish();
 }
 
+// A client may know a renamed actor type only by a later name than the one that gives the type its id.
+
+[[gnu::noinline]] Admission Intake::submit_to_renamed(const InboundMessage& message, std::int64_t arrival_ns) {
+  InboundMessage resolved = message;
+  resolved.actor_type = application_.resolve_actor_type(message.actor_type);
+  return resolved.actor_type == message.actor_type ? Admission::unknown_type : submit(resolved, arrival_ns);
+}
+
+[[gnu::noinline]] Admission Intake::query_renamed(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
+  InboundMessage resolved = message;
+  resolved.actor_type = application_.resolve_actor_type(message.actor_type);
+  return resolved.actor_type == message.actor_type ? Admission::unknown_type : query(resolved, arrival_ns, stale);
+}
+
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
   return submit_control({.kind = kind, .requester = Requester::of_session(session)}, {principal, route}, {}, payload,
@@ -133,11 +147,13 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId
 }
 
 Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns) {
+  Address target = message.target();
+  target.type = application_.resolve_actor_type(target.type);
   return submit_control({.kind = RecordKind::lookup,
                          .message_type = message.message_type,
                          .requester = message.requester,
                          .request = message.request},
-                        {message.principal, message.route}, message.target(),
+                        {message.principal, message.route}, target,
                         message.requester.is_key() ? message.payload : std::span<const std::byte>(), arrival_ns);
 }
 
@@ -168,7 +184,7 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
 Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   const bool is_client_query = handler != nullptr && handler->from_clients && handler->is_query();
-  if (!is_client_query) return Admission::unknown_type;
+  if (!is_client_query) return query_renamed(message, arrival_ns, stale);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();

@@ -158,6 +158,8 @@ class Intake {
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Admission submit_to(std::span<const std::byte> key, const InboundMessage& message,
                                     std::int64_t arrival_ns);
+  [[nodiscard]] Admission submit_to_renamed(const InboundMessage& message, std::int64_t arrival_ns);
+  [[nodiscard]] Admission query_renamed(const InboundMessage& message, std::int64_t arrival_ns, bool stale);
   int forward_resumed();
   [[nodiscard]] Admission read_shortage() const;
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,

@@ -363,6 +363,7 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
 Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_view key, InboundMessage message,
                                          KeyedRequests::Request request, std::int64_t arrival_ns) {
   request.number = message.request;
+  message.actor_type = application_.resolve_actor_type(message.actor_type);
   identify_by_key(key, message);
   request.key_hash = message.request;
   request.message_hash = xxh3_64(message.payload, message.message_type);
@@ -400,7 +401,7 @@ Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_vie
 bool NativeCodec::may_have_run(const InboundMessage& message, Admission admission, std::int64_t arrival_ns) const {
   if (admission == Admission::banned) return true;
   if (admission != Admission::unknown_type && admission != Admission::verification_failed) return false;
-  const ActorType* const actor = application_.actor(message.actor_type);
+  const ActorType* const actor = application_.actor(application_.resolve_actor_type(message.actor_type));
   return arrival_ns < limits_.old_retries_until_ns && actor != nullptr && actor->keys.contains(message.target());
 }
 
@@ -633,6 +634,7 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
       .actor = has_string_key ? take_string_key(header, payload) : Address{header.actor_type, 0, header.key},
       .stream = header.message_type,
       .principal = connection.principal};
+  request.actor.type = application_.resolve_actor_type(request.actor.type);
   if (has_string_key && request.actor.string_key.empty())
     return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close_after_flush : Then::more;
   static_assert(sizeof(wire::Subscribe) == sizeof(wire::Watch));

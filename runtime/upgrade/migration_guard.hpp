@@ -19,6 +19,7 @@ class MigrationGuard {
   /// Allows each actor `timeout_ms`, plus 1 ms per KiB of its state. The default, 0, sets no limit. Applies to the
   /// whole process; call it before any migration.
   static void set_timeout(std::uint32_t timeout_ms) { timeout_ms_ = timeout_ms; }
+  [[nodiscard]] static std::uint32_t timeout_ms() { return timeout_ms_; }
 
   /// Throws StateError if `code` fails. After a crash or timeout, the destructors of the local variables in `code` do
   /// not run, so the process should exit soon.

@@ -37,8 +37,9 @@ namespace lockstep {
 
 /// The old release's manifest, and an upgrade plan that has passed the compatibility checks.
 struct CheckedMigration {
-  Manifest old;
+  Manifest old;  ///< Its actor types have their new names.
   UpgradePlan plan;
+  bool runs_hooks = true;
   bool keeps_release = false;  ///< A TestKit loads a snapshot of its own program.
 };
 
@@ -69,16 +70,18 @@ class ActorMigrator final : private ArenaOwner {
     const ActorType* now = nullptr;                     ///< The type in the new release, or null if it was removed.
     std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors' state must be converted.
     std::vector<HostedPart> hosted;                     ///< The objects that must have no unsaved changes.
+    ActorUpgrade upgrade;
   };
 
   // These functions throw on failure. migrate() catches the exception and returns it as an error.
   std::span<const std::byte> migrate_actor(OldActorType& type, SnapshotArena& entry, std::span<std::byte> image);
   std::span<const std::byte> rebuild(OldActorType& type, const SnapshotArena& entry, std::span<const std::byte> image);
   void construct_objects(const ActorType& type, const SnapshotArena& entry, std::span<std::byte> image);
-  void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
+  [[nodiscard]] bool plan_upgraded(const OldActorType& type, const ActorHeader& header) const;
+  void check_timers(const OldActorType& type, std::span<const std::byte> image) const;
   void check_deferred(std::span<const std::byte> image) const;
   void check_link(const OldActorType& type, std::span<const std::byte> image) const;
-  void require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const;
+  [[nodiscard]] bool has_handler(std::uint32_t actor_type, std::uint32_t message_type) const;
   const CallType& require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   void require_answer(std::uint32_t actor_type, std::uint32_t request_type, std::uint32_t answer_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
@@ -90,6 +93,7 @@ class ActorMigrator final : private ArenaOwner {
 
   const Manifest& old_;
   const Application& application_;
+  const bool keeps_release_;
   HandlerEnvironment environment_;
   MigrationGuard guard_{application_};
   std::map<std::uint32_t, OldActorType> types_;
@@ -135,15 +139,21 @@ void require_no_changes(std::span<const std::byte> image, const std::string& pat
 
 ActorMigrator::ActorMigrator(const CheckedMigration& checked, const Application& application,
                              const HashSecret& hash_secret)
-    : old_(checked.old), application_(application), environment_(hash_secret) {
+    : old_(checked.old), application_(application), keeps_release_(checked.keeps_release), environment_(hash_secret) {
   const UpgradePlan& plan = checked.plan;
   for (const auto& [name, state] : old_.states()) {
-    OldActorType& type = types_[name_id(name)];
+    const std::uint32_t id = old_.actor_id(name);
+    OldActorType& type = types_[id];
     type.name = name;
     type.state = &state;
-    type.now = application.actor(name_id(name));
+    type.now = application.actor(id);
+    if (plan.actors.contains(id)) type.upgrade = plan.actors.at(id);
+    type.upgrade.runs_upgraded &= checked.runs_hooks;
     if (!checked.keeps_release) type.hosted = state.hosted_parts(state.root());
-    if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.hooks_from, plan.to);
+    if (std::ranges::count(plan.migrated_actors, name) == 0) continue;
+
+    type.conversions.emplace(state, plan.hooks_from, plan.to);
+    if (!checked.runs_hooks) type.conversions->disable_hooks();
   }
 }
 
@@ -189,7 +199,8 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
     throw StateError("the actor's key is outside the new release's Keys; widen them, or stop the actor first");
   for (const HostedPart& part : type.hosted)
     require_no_changes(image, '.' + part.path, actor_struct_offset + part.log_offset);
-  check_timers(entry.actor_type, image);
+  check_timers(type, image);
+  const bool awaits_upgrade = plan_upgraded(type, old_block<ActorHeader>(image, Arena::first_block)[0]);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
   const auto log_of = [&](const HostedPart& part) -> detail::ChangeLog& {
@@ -198,12 +209,18 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   const auto is_exact = [](const detail::HostedField& field) { return field.type->save_mode == SaveMode::exact; };
   const bool drops_checksums = std::ranges::none_of(type.now->hosted, is_exact) &&
                                std::ranges::any_of(type.hosted, &detail::ChangeLog::has_history, log_of);
-  if (!must_rebuild && !drops_checksums && header.capacity_bytes() == type.now->arena_bytes) return image;
+  if (!must_rebuild && !drops_checksums && !awaits_upgrade && header.capacity_bytes() == type.now->arena_bytes)
+    return image;
 
   // Verify the old image first, because the digest of the migrated image would hide any corruption.
   if (arena_digest(image) != entry.digest) throw StateError("the actor's memory does not match the state hash");
   for (const HostedPart& part : type.hosted)
     if (drops_checksums) log_of(part).checksum = 0;
+  if (awaits_upgrade) {
+    auto& actor_header = *reinterpret_cast<ActorHeader*>(&image[sizeof(ArenaHeader)]);
+    actor_header.awaits_upgrade = 1;
+    actor_header.upgrade_trap = TrapKind::none;
+  }
   const std::span<const std::byte> result = must_rebuild ? rebuild(type, entry, image) : image;
   const std::uint64_t reserved_bytes =
       16 * std::uint64_t{old_block<ActorHeader>(result, Arena::first_block)[0].reserved_units};
@@ -237,8 +254,12 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   std::byte* const block = arena_.at(arena_.allocate(actor.first_block_bytes()));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->set_address(address_in(image), actor.first_block_bytes());
-  header->reserved_units = static_cast<std::uint32_t>(ActorTimers(arena_, *header).needed_units());
+  ActorTimers timers(arena_, *header);
+  header->reserved_units = static_cast<std::uint32_t>(timers.needed_units());
   detail::copy_timers(image, *header);
+  timers.for_each([&](const TimerSlot& slot) {
+    if (std::ranges::count(type.upgrade.cancelled_timers, slot.message_type) != 0) timers.cancel(slot.id);
+  });
   guard_.run(entry, [&] {
     environment_.enter_thread();
     actor.construct(block + sizeof(ActorHeader));
@@ -284,13 +305,30 @@ void ActorMigrator::construct_objects(const ActorType& type, const SnapshotArena
   }
 }
 
-void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const {
+/// Returns true if the new release must run upgraded() for the actor. That includes another attempt after a failure.
+bool ActorMigrator::plan_upgraded(const OldActorType& type, const ActorHeader& header) const {
+  if (header.awaits_upgrade == 0 || keeps_release_) return type.upgrade.runs_upgraded;
+  if (type.upgrade.keeps_upgraded && !type.upgrade.runs_hook) return true;
+
+  if (header.upgrade_trap == TrapKind::none)
+    throw StateError(
+        "the actor still waits for the upgraded() of the running release; let that release run until `lockstep "
+        "cluster status` shows no waiting actors");
+  throw StateError(
+      "the actor's upgraded() has failed; first ship a release that fixes that handler and has no new hook for this "
+      "type, or see `lockstep resolve --help`");
+}
+
+void ActorMigrator::check_timers(const OldActorType& type, std::span<const std::byte> image) const {
   for (const TimerSlot& slot : old_timer_slots(image)) {
-    if (!slot.has_message()) continue;
+    if (!slot.has_message() || std::ranges::count(type.upgrade.cancelled_timers, slot.message_type) != 0) continue;
     if (slot.message_type == call_slot_type) {
-      require_call(actor_type, old_block<CallRecord>(image, slot.payload)[0].request_type);
-    } else {
-      require_handler(actor_type, slot.message_type, "pending timer");
+      require_call(type.now->id, old_block<CallRecord>(image, slot.payload)[0].request_type);
+    } else if (!has_handler(type.now->id, slot.message_type)) {
+      throw StateError(
+          fmt::format("{0} no longer handles the pending timer {1}; keep the handler, or cancel such timers with "
+                      "`using Retires = lockstep::Retires<\"{1}\">;` in the actor",
+                      type.name, old_name(slot.message_type)));
     }
   }
 }
@@ -302,8 +340,10 @@ void ActorMigrator::check_deferred(std::span<const std::byte> image) const {
   for (const Envelope& message : tables->deferred) {
     const EffectHeader& effect = message.effect;
     if (effect.kind != EffectKind::send) continue;
-    if (effect.role != MessageRole::outcome)
-      require_handler(effect.target_type, effect.message_type, "deferred message");
+    if (effect.role != MessageRole::outcome && !has_handler(effect.target_type, effect.message_type))
+      throw StateError(
+          fmt::format("{} no longer handles the deferred message {}; keep the handler until no such message is stored",
+                      old_name(effect.target_type), old_name(effect.message_type)));
     // A link sends itself the outcome of a call to another group before it passes it to the caller.
     const auto trailer = effect.target_type == detail::link_type ? LinkTrailer::of(effect.payload()) : std::nullopt;
     if (trailer && effect.role == MessageRole::plain)
@@ -343,11 +383,9 @@ void ActorMigrator::require_answer(std::uint32_t actor_type, std::uint32_t reque
                                old_name(actor_type), old_name(request_type)));
 }
 
-void ActorMigrator::require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const {
+bool ActorMigrator::has_handler(std::uint32_t actor_type, std::uint32_t message_type) const {
   const Handler* const handler = application_.find(actor_type, message_type);
-  if (handler != nullptr && !handler->is_query()) return;
-  throw StateError(fmt::format("{} no longer handles the {} {}; keep the handler until no such message is stored",
-                               old_name(actor_type), holder, old_name(message_type)));
+  return handler != nullptr && !handler->is_query();
 }
 
 const CallType& ActorMigrator::require_call(std::uint32_t actor_type, std::uint32_t request_type) const {
@@ -385,16 +423,19 @@ Result<void> check_actor_hashes(const std::string& path, const SnapshotContents&
 }
 
 Result<CheckedMigration> check_migration(const std::string& path, const SnapshotContents& contents,
-                                         const Application& application, const Genesis& genesis) {
+                                         const Application& application, const Genesis& genesis,
+                                         const MigrationOptions& options) {
   LOCKSTEP_ASSERT(genesis.application == application.digest(), "the new genesis must name the new application");
   auto old = Manifest::decode(contents.manifest);
   if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, old.error()));
   const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(contents.header)));
   LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
-  UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history);
+  UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history, options.scope);
   const bool keeps_release =
       plan.from == plan.to && genesis.release <= old_genesis.release && genesis.application == old_genesis.application;
-  if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan), keeps_release};
+  if (plan.is_compatible())
+    return CheckedMigration{old->renamed_as_in(application.manifest()), std::move(plan), options.runs_hooks,
+                            keeps_release};
   std::string text = fmt::format("cannot upgrade from release {} to release {}:", plan.from, plan.to);
   for (const std::string& problem : plan.problems) text += "\n  " + problem;
   return fail(ErrorCode::incompatible, text);
@@ -466,10 +507,11 @@ class LongIndexEntries final : private detail::TextSource {
 /// Migrates the arenas of a snapshot file one at a time, and updates their entries in `contents`. Returns the plan.
 Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis, SnapshotWriter* out,
-                                         const MigrationProgress& progress, std::uint64_t spare_bytes = UINT64_MAX,
+                                         const MigrationProgress& progress, const MigrationOptions& options,
+                                         std::uint64_t spare_bytes = UINT64_MAX,
                                          LongIndexEntries* long_entries = nullptr) {
   LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
-  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis));
+  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis, options));
   ActorMigrator migrator(checked, application, genesis.hash_secret);
   migrator.limit_memory(spare_bytes);
   std::uint64_t total_bytes = 0;
@@ -630,8 +672,8 @@ Result<void> run_on_threads(std::size_t count, const std::function<Result<void>(
 }  // namespace
 
 UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
-                         const Limits& limits, const ReleaseHistory& history) {
-  UpgradePlan plan = plan_upgrade(old, application, history);
+                         const Limits& limits, const ReleaseHistory& history, PlanScope scope) {
+  UpgradePlan plan = plan_upgrade(old, application, history, scope);
   const Genesis before(old_limits, 0);
   const Genesis after(limits, 0);
   if (const auto valid = validate(after); !valid) plan.problems.push_back(valid.error().message);
@@ -649,22 +691,23 @@ UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Ap
 }
 
 Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application, const Genesis& genesis,
-                                        SnapshotWriter* out, const MigrationProgress& progress) {
+                                        SnapshotWriter* out, const MigrationProgress& progress,
+                                        const MigrationOptions& options) {
   SnapshotContents contents = old.contents();
-  LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, out, progress));
+  LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, out, progress, options));
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
   return contents.header;
 }
 
 Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
-                                        const Genesis& genesis, MigrationOrder order) {
+                                        const Genesis& genesis, MigrationOrder order, const MigrationOptions& options) {
   MemorySnapshot::View view = LOCKSTEP_TRY(snapshot.view());
-  return LOCKSTEP_TRY(migrate_snapshot(snapshot, std::move(view), application, genesis, order)).header;
+  return LOCKSTEP_TRY(migrate_snapshot(snapshot, std::move(view), application, genesis, order, options)).header;
 }
 
 Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapshot::View view,
-                                          const Application& application, const Genesis& genesis,
-                                          MigrationOrder order) {
+                                          const Application& application, const Genesis& genesis, MigrationOrder order,
+                                          const MigrationOptions& options) {
   LOCKSTEP_TRY(snapshot.require_memory(view.arenas.size_bytes()));
   SnapshotContents contents = view.contents();
   if (view.pending.empty()) {
@@ -672,7 +715,8 @@ Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapsh
     view.pending = all_pending(contents);
   }
   if (order == MigrationOrder::backward) std::ranges::reverse(view.pending);
-  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(MemorySnapshot::name, contents, application, genesis));
+  const CheckedMigration checked =
+      LOCKSTEP_TRY(check_migration(MemorySnapshot::name, contents, application, genesis, options));
   std::size_t first_arena = 0;
   for (SnapshotShard& shard : contents.shards) {
     LOCKSTEP_TRY(rehash_tables(MemorySnapshot::name, view.image(contents.arenas[first_arena]), shard));
@@ -696,8 +740,8 @@ Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Applicati
                                             std::uint64_t spare_bytes) {
   SnapshotContents contents = old.contents();
   LongIndexEntries long_entries;
-  const UpgradePlan plan =
-      LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, spare_bytes, &long_entries));
+  const UpgradePlan plan = LOCKSTEP_TRY(
+      migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, {}, spare_bytes, &long_entries));
   const std::uint64_t memory_bytes =
       migration_memory_bytes(old.arenas(), contents.arenas, application, plan.migrated_actors);
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
@@ -711,7 +755,7 @@ std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before, std:
   constexpr std::uint64_t entry_bytes = 320;
   constexpr std::uint64_t thread_bytes = 4U << 20U;  // For a group of moved images, and a partly used huge page.
   std::vector<std::uint32_t> rebuilt_ids;
-  for (const std::string& name : rebuilt_types) rebuilt_ids.push_back(name_id(name));
+  for (const std::string& name : rebuilt_types) rebuilt_ids.push_back(application.manifest().actor_id(name));
   std::uint64_t bytes = 0;
   std::vector<std::uint64_t> rebuilt_sizes;
   for (std::size_t i = 0; i < before.size(); ++i) {

@@ -14,9 +14,15 @@ namespace lockstep {
 
 using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint64_t total_bytes)>;
 
+struct MigrationOptions {
+  PlanScope scope = PlanScope::upgrade;
+  bool runs_hooks = true;  ///< If false, no migrate() hook runs, and no actor starts to wait for upgraded().
+};
+
 /// Lists the changes from the old release to `application`, including changed limits, and any reasons to reject them.
 [[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
-                                       const Limits& limits, const ReleaseHistory& history = {});
+                                       const Limits& limits, const ReleaseHistory& history = {},
+                                       PlanScope scope = PlanScope::upgrade);
 
 /// Converts a snapshot of the previous release for `application`. Verifies and migrates one arena at a time, and writes
 /// the results to `out` unless it is null. Returns the old header updated with the new state hash and settings, which
@@ -24,7 +30,8 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
 /// value does not allow the upgrade.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application,
                                                       const Genesis& genesis, SnapshotWriter* out,
-                                                      const MigrationProgress& progress = {});
+                                                      const MigrationProgress& progress = {},
+                                                      const MigrationOptions& options = {});
 
 /// The order in which actors are migrated. Only a faulty hook, which keeps data between actors, can tell.
 enum class MigrationOrder { forward, backward };
@@ -33,11 +40,12 @@ enum class MigrationOrder { forward, backward };
 /// the snapshot is partly migrated, reads only its pending arenas. The snapshot is unusable after an error.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                                       const Genesis& genesis,
-                                                      MigrationOrder order = MigrationOrder::forward);
+                                                      MigrationOrder order = MigrationOrder::forward,
+                                                      const MigrationOptions& options = {});
 /// Like the overload above, given the result of snapshot.view(). Returns the new table of contents.
 [[nodiscard]] Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapshot::View view,
                                                         const Application& application, const Genesis& genesis,
-                                                        MigrationOrder order);
+                                                        MigrationOrder order, const MigrationOptions& options = {});
 
 struct MeasuredMigration {
   Digest root;

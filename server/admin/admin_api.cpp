@@ -22,7 +22,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "runtime/crash/crash_handler.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "server/admin/block_api.hpp"
 #include "server/admin/compact_api.hpp"
 #include "server/admin/metrics.hpp"
@@ -230,45 +230,64 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
   return status;
 }
 
-std::string call_id(const Application& application, const StuckCall& call) {
-  return fmt::format("{}#{}", detail::actor_name(application.actor(call.actor.type)->name, call.actor),
-                     std::to_underlying(call.id));
+NodeStatus::StuckCall status_of(const Application& application, const StuckHandler& stuck) {
+  using enum StuckHandler::Kind;
+  const char* const type = application.actor(stuck.actor.type)->name;
+  const char* const outcome_handler = stuck.call_failure == TrapKind::none ? "answered" : "failed";
+  return {.id = fmt::format("{}#{}", detail::actor_name(type, stuck.actor), std::to_underlying(stuck.id)),
+          .actor_type = type,
+          .request = stuck.kind == upgrade ? "" : application.message_name(stuck.message_type),
+          .handler = stuck.kind == call    ? outcome_handler
+                     : stuck.kind == timer ? "on"
+                                           : "upgraded",
+          .trap = std::string(trap_name(stuck.trap)),
+          .attempts = stuck.attempts};
 }
 
-NodeStatus::StuckCall stuck_call_status(const Application& application, const StuckCall& call) {
-  return {.id = call_id(application, call),
-          .actor_type = application.actor(call.actor.type)->name,
-          .request = application.message_name(call.record.request_type),
-          .handler = call.record.failure == TrapKind::none ? "answered" : "failed",
-          .trap = std::string(trap_name(call.record.trap)),
-          .attempts = call.record.attempts};
+const char* noun_of(const StuckHandler& stuck) {
+  constexpr const char* nouns[] = {"call", "timer", "upgrade"};
+  return nouns[std::to_underlying(stuck.kind)];
 }
 
-void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
+std::string alert_of(const StuckHandler& stuck, const NodeStatus::StuckCall& status) {
+  const std::string name = status.id
+                               ? fmt::format("{} {}", noun_of(stuck), *status.id)
+                               : fmt::format("{} {} of {}", stuck.kind == StuckHandler::Kind::upgrade ? "the" : "a",
+                                             noun_of(stuck), status.actor_type);
+  if (stuck.kind == StuckHandler::Kind::upgrade)
+    return fmt::format(
+        "{} is stuck: upgraded() trapped with {}, so the actor takes no messages; ship a release that fixes the "
+        "handler, or see `lockstep resolve --help`",
+        name, status.trap);
+  if (stuck.trap == TrapKind::in_doubt)
+    return fmt::format(
+        "{} is in doubt: find out whether the other group has committed its {}, and run `lockstep resolve` with "
+        "--abandon if it has, or else with --fail",
+        name, status.request);
+  return fmt::format(
+      "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`", name,
+      status.handler, status.request, status.trap, pluralize(status.attempts, "attempt"));
+}
+
+void add_stuck_handlers(const NodeView& node, bool has_token, NodeStatus& status) {
   constexpr std::size_t max_listed = 100, max_alerts = 5;
   Execution& execution = node.state.execution();
-  NodeStatus::StuckCalls stuck{.count = execution.stuck_calls()};
-  for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    for (const StuckCall& call : execution.host(i).stuck_calls().list(max_listed - stuck.first.size()))
-      stuck.first.push_back(stuck_call_status(node.env.application, call));
-  if (stuck.first.empty()) return;
-  for (NodeStatus::StuckCall& call : stuck.first) {
-    if (!has_token) call.id.reset();
-    if (&call - stuck.first.data() >= std::ptrdiff_t{max_alerts}) continue;
-    const std::string name = call.id ? "call " + *call.id : "a call of " + call.actor_type;
-    if (call.trap == trap_name(TrapKind::in_doubt)) {
-      status.alerts.push_back(
-          fmt::format("{} is in doubt: find out whether the other group has committed its {}, and run `lockstep "
-                      "resolve` with --abandon if it has, or else with --fail",
-                      name, call.request));
-      continue;
+  NodeStatus::StuckCalls stuck{.count = execution.stuck_handlers()};
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const StuckHandlers& handlers = execution.host(i).stuck_handlers();
+    stuck.timers += handlers.count(StuckHandler::Kind::timer);
+    stuck.upgrades += handlers.count(StuckHandler::Kind::upgrade);
+    for (const StuckHandler& handler : handlers.list(max_listed - stuck.first.size())) {
+      NodeStatus::StuckCall& listed = stuck.first.emplace_back(status_of(node.env.application, handler));
+      if (!has_token) listed.id.reset();
+      if (stuck.first.size() <= max_alerts) status.alerts.push_back(alert_of(handler, listed));
     }
-    status.alerts.push_back(fmt::format(
-        "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`", name,
-        call.handler, call.request, call.trap, pluralize(call.attempts, "attempt")));
   }
+
+  if (stuck.first.empty()) return;
   if (stuck.count > max_alerts)
-    status.alerts.push_back(fmt::format("{} calls are stuck in total; /status lists more of them", stuck.count));
+    status.alerts.push_back(fmt::format("{} {} are stuck in total; /status lists more of them", stuck.count,
+                                        stuck.timers + stuck.upgrades == 0 ? "calls" : "handlers"));
   status.stuck_calls = std::move(stuck);
 }
 
@@ -284,7 +303,7 @@ void add_stopped_links(Execution& execution, NodeStatus& status) {
   }
 }
 
-/// Journals an operator's decision about a stuck call, and waits for the call to end.
+/// Journals an operator's decision about a StuckHandler, and waits for it to end.
 Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   const std::string& id = parameters["call"];
   const std::size_t mark = id.rfind('#');
@@ -300,11 +319,15 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
   if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader();
   const Address& actor = path->actor;
-  const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).stuck_calls();
+  const HostHandle host = node.state.execution().host(node.state.execution().owner(actor));
+  const StuckHandlers& stuck = host.stuck_handlers();
   const TimerId timer{*number};
-  const std::optional<StuckCall> found = stuck.find(actor, timer);
-  if (!found) return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));
-  const bool is_in_doubt = found->record.failure == TrapKind::in_doubt;
+  const std::optional<StuckHandler> found = stuck.find(actor, timer);
+  if (!found) return fail(ErrorCode::usage, fmt::format("{} is not stuck; it may have ended by itself", id));
+  const bool is_for_calls = *resolution == control::Resolution::abandon || *resolution == control::Resolution::fail;
+  if (found->kind != StuckHandler::Kind::call && is_for_calls)
+    return fail(ErrorCode::usage, fmt::format("{} {} is not a call; use --retry or --discard", noun_of(*found), id));
+  const bool is_in_doubt = found->call_failure == TrapKind::in_doubt;
   if (*resolution == (is_in_doubt ? control::Resolution::retry : control::Resolution::fail))
     return fail(ErrorCode::usage,
                 fmt::format("call {} is {}", id,
@@ -324,14 +347,26 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   // The HTTP server closes the connection after 2 s.
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
   if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader();
-  log(LogLevel::info, "admin", "an operator resolves call {} with {}", id, parameters["resolution"]);
-  for (; const auto call = stuck.find(actor, timer); std::this_thread::sleep_for(std::chrono::milliseconds(5))) {
-    if (std::chrono::steady_clock::now() < deadline) continue;
-    const NodeStatus::StuckCall still = stuck_call_status(node.env.application, *call);
-    return fail(ErrorCode::incomplete, fmt::format("call {} is still stuck: {}() trapped with {}; see the node's log",
-                                                   id, still.handler, still.trap));
-  }
-  return {};
+  log(LogLevel::info, "admin", "an operator resolves {} {} with {}", noun_of(*found), id, parameters["resolution"]);
+
+  // A retry of upgraded() leaves the list before that handler runs, and returns to it if the handler fails again.
+  const bool is_queued = found->kind == StuckHandler::Kind::upgrade && *resolution == control::Resolution::retry;
+  const auto has_ended = [&] {
+    return !stuck.find(actor, timer) && (!is_queued || (host.queued_upgrades() == 0 && !stuck.find(actor, timer)));
+  };
+  while (!has_ended() && std::chrono::steady_clock::now() < deadline)
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  if (has_ended()) return {};
+
+  const std::optional<StuckHandler> still = stuck.find(actor, timer);
+  if (!still && !is_queued) return {};
+  if (!still)
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("upgrade {} is queued again, among others; see `lockstep cluster status` for the result", id));
+  const NodeStatus::StuckCall status = status_of(node.env.application, *still);
+  return fail(ErrorCode::incomplete, fmt::format("{} {} is still stuck: {}() trapped with {}; see the node's log",
+                                                 noun_of(*still), id, status.handler, status.trap));
 }
 
 std::vector<RequestBans::ActiveBan> active_bans(const NodeView& node) {
@@ -453,7 +488,9 @@ std::string status_page(const NodeView& node, bool has_token) {
   };
   if (const auto& poison = node.state.halted_before())
     status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count};
-  add_stuck_calls(node, has_token, status);
+  add_stuck_handlers(node, has_token, status);
+  if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)
+    status.waiting_actors = queued;
   add_stopped_links(node.state.execution(), status);
   for (const Skip& skip : node.state.recent_skips())
     status.alerts.push_back(describe_skip(node.env.application, skip, has_token));

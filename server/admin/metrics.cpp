@@ -86,8 +86,13 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
   }
   all.push_back({Sample::Kind::gauge,
                  "lockstep_calls_stuck",
-                 "Calls between actors whose answered() or failed() handler has trapped and not yet succeeded.",
-                 static_cast<double>(execution.stuck_calls()),
+                 "Outcomes of calls, timers and upgraded() handlers that have trapped and not yet succeeded.",
+                 static_cast<double>(execution.stuck_handlers()),
+                 {}});
+  all.push_back({Sample::Kind::gauge,
+                 "lockstep_actors_waiting",
+                 "Actors whose upgraded() handler has yet to run.",
+                 static_cast<double>(execution.queued_upgrades()),
                  {}});
   all.push_back({Sample::Kind::gauge,
                  "lockstep_principals_blocked",

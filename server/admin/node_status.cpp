@@ -33,7 +33,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fence, at_batch, reason)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Halt, invocation, description, crashes)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCall, id, actor_type, request, handler, trap, attempts)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCalls, count, first)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCalls, count, first, timers, upgrades)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Holder, principal, amount)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_seq)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
@@ -41,7 +41,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incar
                                                 ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
                                                 failed, failure, disk_full, memory_full, journal_corrupt, clock,
                                                 cluster, upgrade, fenced, last_break, halted, stuck_calls,
-                                                stopped_links, replaying, alerts, holders, redacted)
+                                                waiting_actors, stopped_links, replaying, alerts, holders, redacted)
 
 namespace {
 

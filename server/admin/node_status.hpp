@@ -97,17 +97,20 @@ struct NodeStatus {
     std::uint64_t crashes = 0;
   };
 
+  /// A stuck call, a stuck timer or a failed upgraded().
   struct StuckCall {
     std::optional<std::string> id = {};  ///< ACTOR/KEY#NUMBER, for `lockstep resolve`.
     std::string actor_type = {};
     std::string request = {};
-    std::string handler = {};  ///< "answered" or "failed".
+    std::string handler = {};  ///< "answered", "failed", "on" for a timer, or "upgraded".
     std::string trap = {};
     std::uint32_t attempts = 0;
   };
   struct StuckCalls {
     std::uint64_t count = 0;
     std::vector<StuckCall> first = {};  ///< At most 100.
+    std::uint64_t timers = 0;           ///< How many of `count` are timers.
+    std::uint64_t upgrades = 0;         ///< How many of `count` are upgraded() handlers.
   };
   struct Holder {
     std::string principal = {};  ///< Decimal, because many readers of JSON would round the number.
@@ -153,7 +156,8 @@ struct NodeStatus {
   std::optional<HistoryBreak> last_break = {};
   std::optional<Halt> halted = {};
   std::optional<StuckCalls> stuck_calls = {};
-  std::vector<std::string> stopped_links = {};  ///< The names of the other groups.
+  std::optional<std::uint64_t> waiting_actors = {};  ///< Their upgraded() is due. Unset if there are none.
+  std::vector<std::string> stopped_links = {};       ///< The names of the other groups.
   std::optional<Replay> replaying = {};
   std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
   Holders holders = {};                  ///< Empty while all clients are anonymous.

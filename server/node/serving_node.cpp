@@ -220,7 +220,7 @@ class ServingNode final : public Node {
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
   std::shared_ptr<ClientAccess> access_;
-  TrapLog trap_log_{env_.layout.executors()};
+  TrapLog trap_log_{env_.layout.executors(), env_.config.data};
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices& member_;

@@ -231,7 +231,8 @@ void StateMachine::log_halt() const {
           : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
                         invocation.id.text(), config_.data));
   if (invocation.kind == InvocationKind::timer)
-    log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+    log(LogLevel::warning, "node",
+        "a skipped timer waits for `lockstep resolve`, but a periodic one first tries its next deadline");
 }
 
 std::vector<Skip> StateMachine::recent_skips() const {

@@ -17,6 +17,7 @@
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/config/thread_layout.hpp"
 #include "server/host/memory_monitor.hpp"
+#include "server/upgrade/state_trial.hpp"
 
 namespace lockstep {
 namespace {
@@ -178,11 +179,12 @@ Result<Digest> measure_upgrade(const PlannedUpgrade& upgrade, const Application&
   // If not even the measurement fits, the check below fails with the old sizes.
   if ((!rebuilt_types.empty() || has_indexes) && input_bytes + fixed_bytes <= budget.spare_bytes())
     measured = LOCKSTEP_TRY(measure_migration(old, application, upgrade.record.to, budget.spare_bytes() - input_bytes));
-  LOCKSTEP_TRY(budget.require(measured.memory_bytes + fixed_bytes, "the upgrade"));
+  LOCKSTEP_TRY(budget.require(measured.memory_bytes + state_trial_bytes(application, old.arenas()) + fixed_bytes,
+                              "the upgrade"));
   return rebuilt_types.empty() ? Digest{} : measured.root;
 }
 
-/// Checks the plan, the release numbers and the memory.
+/// Checks the plan, the release numbers, the memory and the migrated state.
 Result<UpgradeMessage> check_upgrade(const Application& application, const NodeConfig& config, Disk& disk, Clock& clock,
                                      MigrationTask task) {
   auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
@@ -201,6 +203,9 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
   record.new_root = LOCKSTEP_TRY(measure_upgrade(upgrade, application, config, task, old));
+  const std::vector<std::string> warnings = LOCKSTEP_TRY(try_migrated_state(old, application, record.to, plan));
+  plan.warnings.insert(plan.warnings.end(), warnings.begin(), warnings.end());
+  record.reason = plan.text();
   if (!task.is_from_old_node) return UpgradeMessage{{.step = UpgradeStep::rehearsed}, record};
   StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));
   LOCKSTEP_TRY(copy.update(old));

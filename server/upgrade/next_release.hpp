@@ -20,7 +20,7 @@ namespace lockstep {
 /// The next release gets three kinds of task, in this order:
 ///
 ///     snapshot_path  state
-///     set            null   Checks the upgrade, and measures the memory that it needs.
+///     set            null   Checks the upgrade and the migrated state, and measures the memory that it needs.
 ///     set            set    Migrates a copy of that snapshot in a trial or a catch-up, and estimates the pause.
 ///     empty          set    Migrates the last changes, while writes are paused.
 struct MigrationTask {

@@ -36,8 +36,11 @@ class OfflineUpgrader {
     if (!result_.is_needed) return result_;
     LOCKSTEP_TRY(plan());
     SnapshotReader frozen = LOCKSTEP_TRY(open_last_state());
-    if (runs_actor_code_ && options_.run_trial)
-      trial_root_ = LOCKSTEP_TRY(options_.run_trial(frozen.path(), record_.to));
+    if (needs_trial_ && options_.run_trial) {
+      const TrialReport trial = LOCKSTEP_TRY(options_.run_trial(frozen.path(), record_.to));
+      trial_root_ = trial.root;
+      result_.warnings.insert(result_.warnings.end(), trial.warnings.begin(), trial.warnings.end());
+    }
     if (options_.dry_run) {
       LOCKSTEP_TRY(migrate(frozen, nullptr));
       return result_;
@@ -95,7 +98,8 @@ class OfflineUpgrader {
     record_.to.history = planned.history;
     record_.to.executable = find_earlier_executable();
     result_.changes = planned.changes;
-    runs_actor_code_ = !planned.migrated_actors.empty();
+    result_.warnings = planned.warnings;
+    needs_trial_ = needs_trial(application_, planned);
     if (planned.is_compatible()) return {};
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: cannot upgrade to this program:\n  {}", data_, join(planned.problems, "\n  ")));
@@ -189,7 +193,7 @@ class OfflineUpgrader {
   Activation& record_ = result_.activation;
   JournalPosition end_;
   bool is_halted_ = false;
-  bool runs_actor_code_ = false;
+  bool needs_trial_ = false;
   std::optional<Digest> trial_root_;
 };
 

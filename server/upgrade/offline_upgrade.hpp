@@ -13,15 +13,15 @@
 #include "lockstep/application.hpp"
 #include "runtime/core/upgrade_record.hpp"
 #include "server/config/config.hpp"
+#include "server/upgrade/state_trial.hpp"
 
 namespace lockstep {
 
 struct OfflineUpgradeOptions {
   bool dry_run = false;  ///< Runs the migration, but writes nothing.
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
-  /// Called if the migration runs actor code. Migrates the snapshot in another process and returns the root hash of the
-  /// result. The real migration must produce the same hash, which shows that it is deterministic.
-  std::function<Result<Digest>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
+  /// Called if needs_trial(). The real migration must produce the same hash, which shows that it is deterministic.
+  std::function<Result<TrialReport>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
 };
 
 struct OfflineUpgrade {
@@ -29,6 +29,7 @@ struct OfflineUpgrade {
   bool is_needed = false;
   Activation activation = {};
   std::vector<std::string> changes = {};
+  std::vector<std::string> warnings = {};
 };
 
 /// Upgrades `config.data`, with the limits that `config` sets. Can be repeated after any failure.

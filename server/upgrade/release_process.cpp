@@ -13,6 +13,7 @@
 
 #include "base/child_process.hpp"
 #include "base/error.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
@@ -54,6 +55,18 @@ Result<void> write_migration_report(const Result<UpgradeMessage>& report) {
                            encode(report ? *report : upgrade_failure(report.error().message)));
 }
 
+/// Returns a report whose `reason` has one warning on each line.
+Result<UpgradeMessage> try_snapshot(SnapshotReader& old, const Application& application, const Genesis& genesis) {
+  UpgradeRecord record{.to = genesis};
+  record.from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
+  record.new_root = LOCKSTEP_TRY(migrate_snapshot(old, application, genesis, nullptr)).root;
+
+  // The migration has decoded the manifest too.
+  const UpgradePlan plan = plan_upgrade(Manifest::decode(old.manifest()).value(), application, record.from.history);
+  record.reason = join(LOCKSTEP_TRY(try_migrated_state(old, application, genesis, plan)), "\n");
+  return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
+}
+
 /// Starts a child that does not inherit the limit that the node sets during a slow handler.
 Result<ChildProcess> start_without_data_limit(const ChildOptions& options) {
   Result<ChildProcess> child;
@@ -93,14 +106,18 @@ Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   return run_child(check, snapshot.get());
 }
 
-Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
+Result<TrialReport> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
   const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
   LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
   ReleaseProcess process("");
   process.executable_ = LOCKSTEP_TRY(ReleaseExecutable::own());
   const UpgradeMessage report = LOCKSTEP_TRY(process.run_child({genesis.release, snapshot_path}, input.get()));
   if (report.header.step == UpgradeStep::failed) return fail(ErrorCode::incompatible, report.record.reason);
-  return report.record.new_root;
+
+  TrialReport result{report.record.new_root, {}};
+  std::istringstream warnings(report.record.reason);
+  for (std::string warning; std::getline(warnings, warning);) result.warnings.push_back(warning);
+  return result;
 }
 
 Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int input) const {
@@ -160,12 +177,9 @@ Result<void> run_trial_process(const Application& application, const NodeConfig&
   const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(input))));
   PosixDisk disk;
   auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
-  const auto migrated = migrate_snapshot(old, application, genesis, nullptr);
-  if (!migrated && migrated.error().code != ErrorCode::incompatible) return std::unexpected(migrated.error());
-  if (!migrated) return write_migration_report(upgrade_failure(migrated.error().message));
-  const Genesis from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
-  return write_migration_report(
-      UpgradeMessage{{.step = UpgradeStep::migrated}, {.from = from, .to = genesis, .new_root = migrated->root}});
+  const Result<UpgradeMessage> report = try_snapshot(old, application, genesis);
+  if (!report && report.error().code != ErrorCode::incompatible) return std::unexpected(report.error());
+  return write_migration_report(report);
 }
 
 }  // namespace lockstep

@@ -16,6 +16,7 @@
 #include "base/child_process.hpp"
 #include "replay/core/release_executable.hpp"
 #include "server/upgrade/next_release.hpp"
+#include "server/upgrade/state_trial.hpp"
 
 namespace lockstep {
 
@@ -30,7 +31,7 @@ class ReleaseProcess final : public NextRelease {
 
   /// Migrates a snapshot file in a child process of this program, and returns the root hash of the result. Writes
   /// nothing.
-  [[nodiscard]] static Result<Digest> run_trial(const std::string& snapshot_path, const Genesis& genesis);
+  [[nodiscard]] static Result<TrialReport> run_trial(const std::string& snapshot_path, const Genesis& genesis);
 
   /// Returns the executable that migrate() ran, even if its file has since been replaced. Call only after migrate() has
   /// succeeded.
@@ -49,7 +50,7 @@ class ReleaseProcess final : public NextRelease {
 [[nodiscard]] bool is_migration_process();
 /// In the child process: runs the migration task that the parent requested, and reports the result to the parent.
 [[nodiscard]] Result<void> run_migration_process(const Application& application, const NodeConfig& config);
-/// Entry point of the child process that run_trial() starts. Migrates the snapshot without saving the result.
+/// Entry point of the child process that run_trial() starts. Migrates and tries the snapshot, and saves nothing.
 [[nodiscard]] Result<void> run_trial_process(const Application& application, const NodeConfig& config);
 
 }  // namespace lockstep

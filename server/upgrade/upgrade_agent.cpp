@@ -105,6 +105,7 @@ class MemberMigration {
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
   std::optional<StateCopy> copy_;  // While task_ is valid, only the thread of task_ may use it.
+  std::string plan_;               // Likewise. It has the warnings that only the first task can find.
   // The thread of task_ clears is_copying_, with release ordering, after its last read of the node's state.
   std::atomic<bool> is_copying_{false};
   std::atomic<bool> is_cancelled_{false};     // Relaxed: it publishes no data.
@@ -181,7 +182,9 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
     // Open the file first, because the node may delete it during the check.
     auto file = LOCKSTEP_TRY(SnapshotReader::open(env_.reactor().blocking_disk(), task.snapshot_path));
     if (!copy_) {
-      checked_root = LOCKSTEP_TRY(run_task(task)).record.new_root;
+      const UpgradeMessage checked = LOCKSTEP_TRY(run_task(task));
+      checked_root = checked.record.new_root;
+      plan_ = checked.record.reason;
       LOCKSTEP_TRY(create_copy());
     }
     LOCKSTEP_TRY(copy_->update(file));
@@ -193,6 +196,7 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
   // The pause begins with another save of all hosted objects.
   if (!env_.config.is_simulated)
     result.header.pause_ms += longest_of_executors(state_.execution(), &ActorMetrics::save_all_ms);
+  result.record.reason = plan_;
   result.record.new_root = {};  // The members have snapshots of different batches, so their hashes would differ.
   return result;
 }

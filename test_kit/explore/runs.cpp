@@ -28,7 +28,7 @@
 #include "replay/checks/chained_observer.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/participants.hpp"
-#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/queries/query_server.hpp"
 
 namespace lockstep::explore {
@@ -161,7 +161,7 @@ class Run final : Simulation::Listener {
         simulation_(environment.snapshot != nullptr ? *environment.snapshot
                     : from != nullptr               ? own_.emplace(application_, from->simulation)
                                                     : own_.emplace(application_, options_of(job))),
-        initial_stuck_calls_(host().stuck_calls().size()) {}
+        initial_stuck_calls_(host().stuck_handlers().calls()) {}
 
   /// Runs the job's scenario up to its open batch, unless the run has started there.
   void run_scenario() {
@@ -182,7 +182,7 @@ class Run final : Simulation::Listener {
   /// Returns nullopt if some work is unfinished, which a saved state could not report.
   [[nodiscard]] std::optional<SavedRun> save() {
     if (simulation_.has_open_batch() || moment().due_ns == NextDue::messages_deferred ||
-        host().stuck_calls().size() != 0 || is_over())
+        host().stuck_handlers().calls() != 0 || is_over())
       return std::nullopt;
     return SavedRun{simulation_.save(), transcript_.sizes(), history_, generator_.memory()};
   }
@@ -283,7 +283,7 @@ class Run final : Simulation::Listener {
   }
   /// Where memory is short, a handler that allocates is expected to wait for it.
   [[nodiscard]] bool has_stuck_call() {
-    return !is_short_of_memory() && host().stuck_calls().size() > initial_stuck_calls_;
+    return !is_short_of_memory() && host().stuck_handlers().calls() > initial_stuck_calls_;
   }
   [[nodiscard]] bool is_short_of_memory() const {
     return job_.scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;
@@ -617,9 +617,10 @@ class Run final : Simulation::Listener {
     const Delivery& delivery = observed.delivery;
     if (delivery.target.type == detail::link_type) note_link(delivery.target);
     if (delivery.role == MessageRole::call) history_.failing_calls.extract(delivery.message_type);
-    is_unrepeated_ = observed.kind == InvocationKind::timer
-                         ? find_timer_slot(*host().find(delivery.target), std::to_underlying(delivery.timer)) == nullptr
-                         : observed.kind == InvocationKind::message && delivery.role == MessageRole::plain;
+    is_unrepeated_ =
+        observed.kind == InvocationKind::timer
+            ? find_timer_slot(*host().find(delivery.target), std::to_underlying(delivery.timer))->period_ns <= 0
+            : observed.kind == InvocationKind::message && delivery.role == MessageRole::plain;
     const auto cause =
         !observed.delivery.requester.is_none() ? requests_.find(observed.delivery.cause_seq) : requests_.end();
     enter({.id = observed.id, .kind = observed.kind}, observed.delivery,
@@ -642,7 +643,7 @@ class Run final : Simulation::Listener {
     const bool is_crash = trap.kind == TrapKind::null_pointer || trap.kind == TrapKind::assertion;
     const bool is_lost = is_unrepeated_ && environment_.reports_lost_messages && !is_short_of_memory();
     if (!is_crash && !is_lost && trap.outcome_handler.empty()) return;
-    const char* const lost = transcript_.handler.kind == InvocationKind::timer ? "lost timer" : "lost message";
+    const char* const lost = transcript_.handler.kind == InvocationKind::timer ? "stuck timer" : "lost message";
     std::string details = fmt::format("{}{}{}", trap_text(trap.kind), trap.what.empty() ? "" : ": ", trap.what);
     if (trap.transaction_actor != nullptr)
       details += fmt::format(", in the invoked {} of {}", trap.message, detail::actor_name(trap.actor, trap.address));

@@ -76,6 +76,7 @@ end_to_end = {
   'hosted/hosted_upgrade': [hosted, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
+  'storage/changes': [shop, lockstep],
   'storage/compaction': [cards, kv, lockstep],
   'storage/durability': [kv, lockstep, poison],
   'storage/full_disk': [poison, kv, lockstep],

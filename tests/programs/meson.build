@@ -12,6 +12,7 @@ subdir('hosted')
 subdir('inspected')
 subdir('market')
 subdir('poison')
+subdir('shop')
 subdir('world')
 
 # The tests share one installed SDK and one compiled TypeScript client.

@@ -33,6 +33,52 @@ struct Branch {
   void on(const samples::Deposit& m, lockstep::Context&) { accounts[m.account()].micros += m.amount(); }
 };
 
+namespace handlers {
+
+using namespace samples;
+using namespace std::chrono_literals;
+
+struct Savings {
+  static constexpr auto name = "bank.Savings";
+  using Receives = lockstep::Receives<Accrue>;
+
+  void start(lockstep::Context& cx) { cx.every<Accrue>(24h); }
+  void upgraded(lockstep::From<1>, lockstep::Context& cx) { cx.every<Accrue>(24h); }
+  void on(const Accrue&, lockstep::Context&) {}
+};
+
+struct Signatures {
+  void upgraded(lockstep::From<7>, lockstep::Context& cx);
+};
+
+struct Ranking {
+  static constexpr auto name = "game.Ranking";
+  using Receives = lockstep::Receives<Scored>;
+
+  lockstep::Map<std::uint64_t, std::int64_t> scores;
+
+  void on(const Scored& m, lockstep::Context&) { scores[m.player()] = m.score(); }
+};
+
+struct Player {
+  static constexpr auto name = "game.Player";
+  using Receives = lockstep::Receives<Scored>;
+  using Sends = lockstep::Sends<Scored>;
+
+  std::int64_t score = 0;
+
+  void on(const Scored& m, lockstep::Context&) { score = m.score(); }
+  void upgraded(lockstep::From<2>, lockstep::Context& cx) {
+    cx.send<Scored>(lockstep::ref<Ranking>(0), cx.self().key, score);
+  }
+};
+
+void run_handlers() {
+  lockstep::TestKit<Savings, Ranking, Player> kit({.release = 3});
+}
+
+}  // namespace handlers
+
 int main(int argc, char** argv) {
   return lockstep::run<Branch>(argc, argv, {.release = 2});
 }

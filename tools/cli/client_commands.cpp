@@ -94,11 +94,12 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
 
 /// Resolves an argument such as bank.Branch/3. The error lists the valid names.
 Result<NamedActor> find_named_actor(const Application& application, const std::string& text) {
-  const auto type = std::ranges::find_if(application.actors(), [&](const ActorType& each) {
-    return (text + '/').starts_with(std::string(each.name) + '/');
-  });
-  const std::string name = type != application.actors().end() ? type->name : text.substr(0, text.find('/'));
-  if (type == application.actors().end())
+  const auto& ids = application.manifest().actor_ids();
+  const auto named =
+      std::ranges::find_if(ids, [&](const auto& each) { return (text + '/').starts_with(each.first + '/'); });
+  const std::string name = named != ids.end() ? named->first : text.substr(0, text.find('/'));
+  const ActorType* const type = named != ids.end() ? application.actor(named->second) : nullptr;
+  if (type == nullptr)
     return fail(ErrorCode::usage,
                 fmt::format("unknown actor type '{}'; available types: {}", name,
                             join(application.actors(), ", ", [](const ActorType& each) { return each.name; })));
@@ -106,7 +107,7 @@ Result<NamedActor> find_named_actor(const Application& application, const std::s
   std::string_view rest = key;
   const std::optional<std::string> unquoted = detail::take_quoted_key(rest);
   if (const auto address = type->keys.parse(type->id, unquoted && rest.empty() ? *unquoted : key))
-    return NamedActor{&*type, *address};
+    return NamedActor{type, *address};
   return fail(ErrorCode::usage,
               fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text, name,
                           type->keys.is_integer() ? std::to_string(type->keys.first) : type->keys.example(),

@@ -59,6 +59,8 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
                     cluster.resumed_after_batch));
   if (status.last_break && cluster.accepts_requests)
     row.notes.push_back("the history has a break: " + status.last_break->text());
+  if (status.waiting_actors)
+    row.notes.push_back(fmt::format("upgraded() has yet to run for {}", pluralize(*status.waiting_actors, "actor")));
   if (cluster.installing) row.notes.emplace_back("installing a snapshot");
   if (cluster.transferring_to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", cluster.transferring_to));
@@ -160,7 +162,9 @@ std::string member_problem(const ClusterRow& row) {
   if (row.resumed_after_batch != 0)
     return fmt::format("acknowledged writes after batch {} may be lost", row.resumed_after_batch);
   if (row.stopped_links != 0) return pluralize(row.stopped_links, "stopped link");
+  if (row.stuck_upgrades != 0) return "upgraded() has failed for " + pluralize(row.stuck_upgrades, "actor");
   if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
+  if (row.stuck_timers != 0) return pluralize(row.stuck_timers, "stuck timer");
   if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
 }
@@ -255,7 +259,11 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.holders = status.holders;
   row.stopped_links = status.stopped_links.size();
   row.resumed_after_batch = cluster.resumed_after_batch;
-  if (status.stuck_calls) row.stuck_calls = status.stuck_calls->count;
+  if (const auto& stuck = status.stuck_calls) {
+    row.stuck_calls = stuck->count - std::min(stuck->count, stuck->timers + stuck->upgrades);
+    row.stuck_timers = stuck->timers;
+    row.stuck_upgrades = stuck->upgrades;
+  }
   if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
   add_notes(status, row);

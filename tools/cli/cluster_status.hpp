@@ -45,6 +45,8 @@ struct ClusterRow {
   std::vector<std::string> alerts;          ///< See NodeStatus::alerts.
   NodeStatus::Holders holders;
   std::uint64_t stuck_calls = 0;
+  std::uint64_t stuck_timers = 0;
+  std::uint64_t stuck_upgrades = 0;
   std::uint64_t resumed_after_batch = 0;
   std::uint64_t stopped_links = 0;
 };
@@ -68,7 +70,7 @@ struct ClusterReport {
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
 /// Implements --strict: marks the cluster as unhealthy if any member is unreachable, not ready or lagging, or has a
-/// clock alarm, a full disk, a stuck call, a stopped link or a report of lost writes.
+/// clock alarm, a full disk, a stuck handler, a stopped link or a report of lost writes.
 void require_healthy_members(ClusterReport& summary);
 
 /// Queries every admin address and builds the report.

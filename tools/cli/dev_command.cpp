@@ -8,6 +8,7 @@
 #include <string>
 
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/perimeter/signed_token.hpp"
 #include "server/admin/admin_client.hpp"

@@ -143,7 +143,7 @@ Result<void> resolve_command(const ResolveOptions& options) {
   if (options.json)
     print_json_line({{"schema", "lockstep.resolve/1"}, {"call", options.call}, {"resolution", resolution}});
   else
-    fmt::print("call {} has ended\n", options.call);
+    fmt::print("{} is no longer stuck\n", options.call);
   return {};
 }
 
@@ -213,15 +213,16 @@ void add_unban(cli::Command parent) {
 
 void add_resolve(cli::Command parent) {
   auto options = std::make_shared<ResolveOptions>();
-  cli::Command command = parent.add("resolve", "End a stuck call, whose answered() or failed() handler keeps trapping",
+  cli::Command command = parent.add("resolve", "End a stuck call, timer or upgraded(), whose handler keeps trapping",
                                     [options] { return conclude(resolve_command(*options)); });
-  command.text("CALL", &options->call, "ID from `cluster status`, such as shop.Order/7#16777216").required();
+  command.text("ID", &options->call, "ID from `cluster status`, such as shop.Order/7#16777216").required();
   add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
   command.flag("--retry", &options->retry, "Run the handler again now, even if it was skipped");
   command.flag("--abandon", &options->abandon,
                "Run failed() with TrapKind::abandoned instead of answered(), which says that the callee has committed");
   command.flag("--fail", &options->fail, "Run failed() for a call in doubt that the callee has not committed");
-  command.flag("--discard", &options->discard, "Forget the call without running a handler");
+  command.flag("--discard", &options->discard,
+               "Forget the call, cancel the timer, or let the actor go on without upgraded()");
   add_admin_options(command);
   command.json_flag(&options->json);
 }

@@ -134,16 +134,6 @@ std::string per_second_text(double rate) {
   return scaled_text(rate, 1000, {"/s", "k/s", "M/s"});
 }
 
-std::string shell_word(std::string_view word) {
-  const auto is_plain = [](char c) {
-    return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::string_view("_-+./:,=@").contains(c);
-  };
-  if (!word.empty() && std::ranges::all_of(word, is_plain)) return std::string(word);
-  std::string quoted = "'";
-  for (const char c : word) quoted += c == '\'' ? std::string("'\\''") : std::string(1, c);
-  return quoted + '\'';
-}
-
 std::string unfence_command(const std::vector<std::string>& admins) {
   return fmt::format("{} cluster unfence --admin {}", shell_word(program_invocation_name),
                      join(admins, " ", shell_word));

@@ -73,9 +73,6 @@ ExitCode report_withheld(const Verification& verification, const std::string& da
 [[nodiscard]] std::string nanoseconds_text(std::uint64_t ns);
 [[nodiscard]] std::string per_second_text(double rate);
 
-/// Quotes a word for the shell, if necessary.
-[[nodiscard]] std::string shell_word(std::string_view word);
-
 /// Builds a command line to suggest to the user: "PROGRAM ARGUMENTS --data DATA", where PROGRAM is argv[0].
 [[nodiscard]] std::string next_command(std::string_view arguments, const std::string& data);
 /// Returns the command line that brings back the fenced members among `admins`.

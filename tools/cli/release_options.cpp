@@ -5,6 +5,7 @@
 
 #include <memory>
 
+#include "base/text.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

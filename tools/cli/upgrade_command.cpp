@@ -39,14 +39,19 @@ struct CheckedUpgrade {
   bool has_tried_migration = false;
 };
 
-/// Migrates the snapshot without saving the result. If the migration runs the application's migrate() hooks, a second
-/// process repeats it. Both must produce the same state hash, which checks that the hooks are deterministic.
-Result<void> try_migration(SnapshotReader& snapshot, const Application& application, const UpgradePlan& plan) {
+/// Migrates the snapshot without saving the result. If that runs the application's code, a second process repeats it,
+/// and adds its warnings to `plan`. Both must produce the same state hash, which checks that the hooks are
+/// deterministic.
+Result<void> try_migration(SnapshotReader& snapshot, const Application& application, UpgradePlan& plan) {
   const Genesis old = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
   const Genesis genesis =
       LOCKSTEP_TRY(next_release(old, old, application.digest(), application.release(), snapshot.header().index));
   std::optional<Digest> trial_root;
-  if (!plan.migrated_actors.empty()) trial_root = LOCKSTEP_TRY(ReleaseProcess::run_trial(snapshot.path(), genesis));
+  if (needs_trial(application, plan)) {
+    const TrialReport trial = LOCKSTEP_TRY(ReleaseProcess::run_trial(snapshot.path(), genesis));
+    trial_root = trial.root;
+    plan.warnings.insert(plan.warnings.end(), trial.warnings.begin(), trial.warnings.end());
+  }
   const Digest root = LOCKSTEP_TRY(migrate_snapshot(snapshot, application, genesis, nullptr)).root;
   return require_same_migration(trial_root.value_or(root), root);
 }
@@ -96,6 +101,7 @@ ExitCode check_upgrade(const Application* application, const std::string& path, 
                      {"to", plan.to},
                      {"changes", plan.changes},
                      {"problems", plan.problems},
+                     {"warnings", plan.warnings},
                      {"migrated_actors", plan.migrated_actors},
                      {"tried_migration", checked->has_tried_migration}});
   } else {
@@ -439,6 +445,7 @@ struct UpgradeCommand {
     fmt::print("{}: release {} to release {}\n", data, record.from.release, record.to.release);
     for (const std::string& change : upgrade.changes) fmt::print("  {}\n", change);
     if (upgrade.changes.empty()) fmt::print("  only the code changed\n");
+    for (const std::string& warning : upgrade.warnings) fmt::print("  warning: {}\n", warning);
     if (application->release() != record.to.release)
       fmt::print(
           "note: this program declares release {0}, so the next migrate() hook needs From<{0}> and `.release = {1}`\n",
@@ -455,7 +462,8 @@ struct UpgradeCommand {
     nlohmann::json out{{"outcome", "unchanged"},
                        {"from", record.from.release},
                        {"to", record.to.release},
-                       {"changes", upgrade.changes}};
+                       {"changes", upgrade.changes},
+                       {"warnings", upgrade.warnings}};
     if (upgrade.is_needed)
       out.update({{"outcome", dry_run ? "rehearsed" : "upgraded"},
                   {"batch", record.position.index},

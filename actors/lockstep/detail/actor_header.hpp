@@ -16,6 +16,7 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/trap.hpp"
 
 namespace lockstep {
 
@@ -32,10 +33,19 @@ struct ActorHeader {
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
-  std::uint64_t born = 0;      ///< Batch that created the actor. Tells it apart from earlier actors at this address.
-  std::uint16_t stopped = 0;   ///< 1 from Context::stop() until the actor is removed at the end of the batch.
-  std::uint16_t stopping = 0;  ///< 1 if the actor will stop once it has handled the outcomes of its remaining calls.
+  std::uint64_t born = 0;    ///< Batch that created the actor. Tells it apart from earlier actors at this address.
+  std::uint8_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
+  std::uint8_t awaits_upgrade = 0;  ///< 1 from a migration until the actor's upgraded() handler has committed.
+  std::uint8_t stopping = 0;  ///< 1 if the actor will stop once it has handled the outcomes of its remaining calls.
+  TrapKind upgrade_trap = TrapKind::none;  ///< How upgraded() has failed. It does not run again until this is cleared.
   std::uint32_t open_calls = 0;
+
+  /// Returns true if any of the four bytes from `stopped` on is set. The actor then does not take every message.
+  [[nodiscard]] bool is_restricted() const {
+    std::uint32_t flags = 0;
+    std::memcpy(&flags, reinterpret_cast<const std::byte*>(this) + offsetof(ActorHeader, stopped), sizeof flags);
+    return flags != 0;
+  }
 
   /// Returns the actor's address. The header must be in its arena.
   [[nodiscard]] Address address() const {
@@ -54,6 +64,7 @@ struct ActorHeader {
 static_assert(sizeof(ActorHeader) == 80 && std::is_trivially_copyable_v<ActorHeader>);
 static_assert(offsetof(ActorHeader, last_now_ns) == 16 && offsetof(ActorHeader, timer_slots) == 48);
 static_assert(offsetof(ActorHeader, born) == 64 && offsetof(ActorHeader, stopped) == 72);
+static_assert(offsetof(ActorHeader, stopping) == 74 && offsetof(ActorHeader, open_calls) == 76);
 
 /// Returns the address in the untrusted image of an actor's arena. Leaves out the parts that are outside the image.
 [[nodiscard]] inline Address address_in(std::span<const std::byte> image) {

@@ -11,7 +11,9 @@
 #include <cstdint>
 #include <new>
 #include <span>
+#include <string_view>
 #include <type_traits>
+#include <vector>
 
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
@@ -23,6 +25,7 @@
 #include "lockstep/detail/stream_type.hpp"
 #include "lockstep/exemption.hpp"
 #include "lockstep/invariants.hpp"
+#include "lockstep/migrate.hpp"
 #include "lockstep/prefetch.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
@@ -100,7 +103,11 @@ struct ActorType {
   const char* printed_type = nullptr;  ///< A function signature that ends in "A = C++ name]".
   Principal relay = anonymous;         ///< Of a GroupLink.
   std::span<const detail::HostedField> hosted = {};
+  Handler upgraded = {};            ///< Its `handle` is null if the actor has no upgraded().
+  std::uint32_t upgraded_from = 0;  ///< The N of its From<N>, or 0.
 
+  /// Returns the names that the type had in earlier releases, newest first.
+  [[nodiscard]] std::vector<std::string_view> former_names() const;
   [[nodiscard]] bool is_link() const { return id == detail::link_type; }
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns the size of an actor's ActorHeader, struct and StringKey, rounded up to a multiple of 16.
@@ -215,6 +222,11 @@ struct HandlerEnd {
     clear_padding<A>(root, 1);
     if constexpr (HasIndexes<A>) cx.stage_.note_indexed();
   }
+  /// Also runs after upgraded(). A refusal would reach the client of a transaction that has invoked the actor.
+  static void end_upgrade(Context& cx) {
+    cx.header_->awaits_upgrade = 0;
+    if (pending_trap() == TrapKind::refused) first_trap = {TrapKind::misuse, "upgraded() cannot refuse()"};
+  }
 };
 
 /// Returns `tx` as a Context if the handler accepts that. A handler that takes `auto&` thus cannot invoke, which would
@@ -243,6 +255,24 @@ void handle(std::byte* root, const std::byte* payload, Transaction& tx) {
   if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(tx, replies_of<A, M>);
   HandlerEnd::run<A>(root, tx);
 }
+
+template <class A, std::uint32_t Release>
+void handle_upgrade(std::byte* root, const std::byte*, Transaction& tx) {
+  std::launder(reinterpret_cast<A*>(root))->upgraded(From<Release>{}, context_in<true>(tx));
+  HandlerEnd::run<A>(root, tx);
+  HandlerEnd::end_upgrade(tx);
+}
+
+template <class A, std::uint32_t Release>
+consteval std::uint32_t release_of_upgrade(void (A::*)(From<Release>, Context&)) {
+  return Release;
+}
+template <class A, std::uint32_t Release>
+consteval std::uint32_t release_of_upgrade(void (A::*)(From<Release>, Context&) const) {
+  return Release;
+}
+template <class A>
+concept HandlesUpgrade = requires { release_of_upgrade(&A::upgraded); };
 
 template <class A, class M>
 void reply(const std::byte* root, const std::byte* payload, GlobalQuery& query) {
@@ -374,9 +404,7 @@ struct IdTable<Sends<>> {
 
 template <class A>
 consteval bool check_actor() {
-  static_assert(HasName<A>,
-                "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, "
-                "because journaled addresses derive from it");
+  static_assert(HasName<A>, "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";`");
   static_assert(HasAccepts<A> || HasReceives<A>,
                 "lockstep: an actor type lists no messages; add `using Accepts = lockstep::Accepts<...>;`");
   return HasName<A> && (HasAccepts<A> || HasReceives<A>);
@@ -397,6 +425,7 @@ LOCKSTEP_DECLARES(listable);
 LOCKSTEP_DECLARES(exemptions);
 LOCKSTEP_DECLARES(queries_initial_state);
 LOCKSTEP_DECLARES(start);
+LOCKSTEP_DECLARES(upgraded);
 LOCKSTEP_DECLARES(invariants);
 LOCKSTEP_DECLARES(idle_invariants);
 
@@ -408,6 +437,9 @@ consteval void check_hooks() {
   static_assert(
       Starts<A> || !Declares_start<A>,
       "lockstep: start() would never be called; declare it as public `void start(lockstep::Context&)`, or rename it");
+  static_assert(HandlesUpgrade<A> || !Declares_upgraded<A>,
+                "lockstep: upgraded() would never be called; declare only one, as public `void "
+                "upgraded(lockstep::From<RELEASE>, lockstep::Context&)`, or rename it");
 #define LOCKSTEP_REQUIRE_PUBLIC(Name, use) \
   static_assert(requires { use; } || !Declares_##Name<A>, "lockstep: " #Name " would be ignored; make it public")
   LOCKSTEP_REQUIRE_PUBLIC(Accepts, typename A::Accepts);
@@ -497,7 +529,7 @@ consteval ActorType make_actor_type() {
   ActorType result;
   if constexpr (check_actor<A>()) {
     check_hooks<A>();
-    result.id = name_id(A::name);
+    result.id = actor_id<A>;
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;
     result.arena_bytes = arena_bytes_of<A>();
@@ -511,6 +543,11 @@ consteval ActorType make_actor_type() {
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
     result.starts_transaction = Starts<A> && !Starts<A, Context>;
+    if constexpr (HandlesUpgrade<A>) {
+      constexpr std::uint32_t from = release_of_upgrade(&A::upgraded);
+      result.upgraded = {upgrade_message_type, upgrade_message_name, nullptr, handle_upgrade<A, from>};
+      result.upgraded_from = from;
+    }
     if constexpr (HasIndexes<A>) result.indexes = IndexTable<A>::functions;
     if constexpr (requires { A::queries_initial_state; }) {
       static_assert(!A::queries_initial_state || !Starts<A>,

@@ -11,6 +11,10 @@
 
 namespace lockstep {
 
+/// The message type under which an actor's upgraded() handler runs. No message has it.
+inline constexpr const char* upgrade_message_name = "upgraded()";
+inline constexpr std::uint32_t upgrade_message_type = name_id(upgrade_message_name);
+
 /// A message to pass to a handler, and its cause. The handler's effects inherit the cause.
 struct Delivery {
   Address target = {};
@@ -38,6 +42,7 @@ struct Delivery {
   /// answer, but `message_type` is the type of `call_request`.
   [[nodiscard]] bool is_outcome() const { return role >= MessageRole::outcome; }
   [[nodiscard]] bool is_timer() const { return timer != TimerId::none; }
+  [[nodiscard]] bool is_upgrade() const { return message_type == upgrade_message_type; }
 };
 
 }  // namespace lockstep

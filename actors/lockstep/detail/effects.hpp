@@ -101,6 +101,9 @@ using Effects = PackedItems<EffectHeader>;
 
 /// A timer set by the running handler. The executor schedules it only if the handler succeeds.
 struct StagedTimer {
+  /// As `period_ns`, this says that the handler has cancelled the stuck timer `id`, and possibly others.
+  static constexpr std::int64_t cancelled = INT64_MIN;
+
   std::int64_t deadline_ns = 0;
   std::uint64_t id = 0;
   std::int64_t period_ns = 0;  ///< As in TimerSlot.

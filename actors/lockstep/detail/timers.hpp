@@ -5,8 +5,12 @@
 /// allocated separately. Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in
 /// creation order and a stale id never matches.
 ///
+/// A timer fires in the step of its handler, so a trap leaves it pending. It is then *stuck*: its deadline is the time
+/// of the next attempt, until its handler succeeds.
+///
 /// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep.
 
+#include <bit>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -19,7 +23,26 @@ namespace lockstep {
 /// Identifies a timer within its actor. May be stored in actor state.
 enum class TimerId : std::uint64_t { none = 0 };
 
+/// Stuck calls are stored in timer slots. This message type distinguishes them from real timers.
+inline constexpr std::uint32_t call_slot_type = 0;
+
+/// Returns the delay after a number of failed attempts. It starts at 10 ms and doubles, up to one minute.
+[[nodiscard]] std::int64_t retry_delay_ns(std::uint32_t attempts);
+
+/// Why a timer is stuck.
+struct TimerFailure {
+  /// How far the deadline of a periodic timer is behind its schedule. The two high bits select seconds, minutes, hours
+  /// or days, and the other bits count them.
+  std::uint16_t delay = 0;
+  std::uint8_t attempts = 0;  ///< Stops at 255.
+  TrapKind trap = TrapKind::none;
+};
+static_assert(sizeof(TimerFailure) == 4 && offsetof(TimerFailure, trap) == 3);
+
 struct TimerSlot {
+  /// The deadline of a stuck timer or call that has no attempt scheduled.
+  static constexpr std::int64_t never = INT64_MAX;
+
   TimerId id = TimerId::none;  ///< Id of the timer in this slot, or `none` if the slot is free.
   std::int64_t deadline_ns = 0;
   /// Interval between deadlines, or 0 if the timer fires once. If negative, the timer fires once, when session() has
@@ -28,10 +51,15 @@ struct TimerSlot {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
   BlockRef payload;
-  /// In a free slot, the index + 1 of the next free slot. A periodic timer reuses this field to detect that an operator
-  /// skipped two of its firings in a row (see ActorTimers::note_skip()).
-  std::uint32_t next_free = 0;
+  std::uint32_t next_free = 0;  ///< In a free slot, the index + 1 of the next free slot. Otherwise a TimerFailure.
 
+  [[nodiscard]] bool is_stuck() const {
+    return id != TimerId::none && std::bit_cast<TimerFailure>(next_free).trap != TrapKind::none;
+  }
+  /// Returns zeros unless the timer is stuck.
+  [[nodiscard]] TimerFailure failure() const {
+    return is_stuck() ? std::bit_cast<TimerFailure>(next_free) : TimerFailure();
+  }
   [[nodiscard]] static constexpr std::int64_t period_of_session(std::uint64_t session) {
     return -static_cast<std::int64_t>(session);
   }
@@ -79,15 +107,20 @@ class ActorTimers {
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
   /// returns that deadline. Removes any other timer.
   std::optional<std::int64_t> fire(TimerId id, std::int64_t now_ns);
-  /// Records that an operator skipped the timer's latest firing, and cancels a periodic timer that is skipped twice in
-  /// a row. To detect that, TimerSlot::next_free serves as a countdown: a skip sets it to 2, and each firing decrements
-  /// it. It is therefore still nonzero at the next skip only if no other firing came in between.
-  void note_skip(TimerId id);
+  /// Records that the handler of a due timer has failed at `now_ns`, and schedules the next attempt. `has_crashed` says
+  /// that the handler was skipped after a crash. Such a timer waits for retry(), except that a periodic one first tries
+  /// its next deadline.
+  void note_failure(TimerId id, std::int64_t now_ns, TrapKind trap, bool has_crashed);
+  /// Makes a stuck timer due at `now_ns` or earlier.
+  void retry(TimerId id, std::int64_t now_ns);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
   /// Returns true if the timer is pending.
-  [[nodiscard]] bool contains(TimerId id) const { return find_slot({slots(), header_.timer_capacity}, id) != nullptr; }
+  [[nodiscard]] bool contains(TimerId id) const { return find_slot(id) != nullptr; }
   /// Returns null if the timer is not pending.
+  [[nodiscard]] const TimerSlot* find_slot(TimerId id) const {
+    return find_slot({slots(), header_.timer_capacity}, id);
+  }
   [[nodiscard]] static const TimerSlot* find_slot(std::span<const TimerSlot> slots, TimerId id) {
     if (id == TimerId::none || slot_of(id) >= slots.size()) return nullptr;
     return slots[slot_of(id)].id == id ? &slots[slot_of(id)] : nullptr;
@@ -97,7 +130,7 @@ class ActorTimers {
   /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
-  /// Calls visit(slot) for each timer, in slot order.
+  /// Calls visit(slot) for each timer, in slot order. `visit` may cancel its timer.
   template <class Visit>
   void for_each(Visit&& visit) const {
     for (std::uint32_t i = 0; i < header_.timer_capacity; ++i) {

@@ -417,7 +417,8 @@ bool LinkState::receive_outcomes(const link::Deliver& delivery, Context& cx) {
 /// Calls the local actor. Returns false if the call must wait for a later Deliver.
 bool LinkState::run_call(const link::Call& call, std::uint32_t capacity_bytes, Context& cx) const {
   const link::CallHeader& header = *call.header();
-  const Address callee = callee_of(call);
+  Address callee = callee_of(call);
+  callee.type = cx.application_.resolve_actor_type(callee.type);
   const CallType* const declared = cx.type_->find_call(header.message_type());
   TrapKind failure = obstacle_to(call, callee, declared, cx.application_);
 

@@ -26,7 +26,7 @@ TimerId ActorCalls::store(const Delivery& outcome) {
                           .key_units = static_cast<std::uint8_t>(key.size() / 16),
                           .principal = outcome.principal};
   const std::uint64_t used_bytes = arena_.header().high_water_bytes;
-  const TimerId id = timers().set(never, 0, call_slot_type, object_bytes(record),
+  const TimerId id = timers().set(TimerSlot::never, 0, call_slot_type, object_bytes(record),
                                   record.key_units * 16U + record.answer_offset() + outcome.answer.max_bytes);
   header_.reserved_units -= static_cast<std::uint32_t>((arena_.header().high_water_bytes - used_bytes) / 16);
   write(find(id)->key().data(), key);
@@ -61,7 +61,7 @@ void ActorCalls::fail(TimerId id) {
 
 bool ActorCalls::has_any() const {
   bool has_calls = header_.open_calls != 0;
-  for_each([&](TimerId, const CallRecord&, std::int64_t) { has_calls = true; });
+  timers().for_each([&](const TimerSlot& slot) { has_calls |= slot.message_type == call_slot_type; });
   return has_calls;
 }
 

@@ -23,9 +23,6 @@
 
 namespace lockstep {
 
-/// Stuck calls are stored in timer slots. This message type distinguishes them from real timers.
-inline constexpr std::uint32_t call_slot_type = 0;
-
 struct CallRecord {
   ShortAddress short_callee = {};
   std::uint32_t request_type = 0;
@@ -53,9 +50,6 @@ static_assert(offsetof(CallRecord, request_type) == 16 && offsetof(CallRecord, f
 
 class ActorCalls {
  public:
-  /// The deadline of a call that has no retry scheduled.
-  static constexpr std::int64_t never = INT64_MAX;
-
   ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
   /// Counts a new call. Throws TrapError if the arena has no room to store it.
@@ -86,19 +80,10 @@ class ActorCalls {
   void abandon(TimerId id);
   /// Makes the next attempt of a call in doubt run failed() with TrapKind::refused.
   void fail(TimerId id);
-  [[nodiscard]] std::int64_t next_attempt_ns(TimerId id) const { return timers().deadline_ns(id); }
   /// Returns true if a call is open or stuck.
   [[nodiscard]] bool has_any() const;
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers().reschedule(id, deadline_ns); }
   void remove(TimerId id) { timers().cancel(id); }
-
-  /// Calls visit(id, record, retry_deadline_ns) for each stuck call.
-  template <class Visit>
-  void for_each(Visit&& visit) const {
-    timers().for_each([&](const TimerSlot& slot) {
-      if (const CallRecord* const record = find(slot.id)) visit(slot.id, *record, slot.deadline_ns);
-    });
-  }
 
  private:
   /// Returns the size of the block that store() would allocate, in 16-byte units. `request_bytes` includes the key.

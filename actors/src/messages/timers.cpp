@@ -1,10 +1,55 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/timers.hpp"
 
+#include <algorithm>
 #include <cstring>
 #include <utility>
 
 namespace lockstep {
+namespace {
+
+constexpr std::int64_t second_ns = 1'000'000'000;
+
+std::int64_t saturated_deadline_ns(std::int64_t time_ns, std::int64_t delay_ns) {
+  std::int64_t deadline_ns = 0;
+  return __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? INT64_MAX : deadline_ns;
+}
+
+// The encoding of TimerFailure::delay.
+constexpr std::int64_t delay_units_ns[] = {second_ns, 60 * second_ns, 3600 * second_ns, 86'400 * second_ns};
+constexpr std::int64_t counts_per_unit = 1 << 14;
+
+std::int64_t decode_delay_ns(std::uint16_t delay) {
+  return delay % counts_per_unit * delay_units_ns[delay / counts_per_unit];
+}
+
+/// Rounds a positive delay up to the smallest unit that can hold it. Returns 0 if there is none.
+std::uint16_t encode_delay(std::int64_t delay_ns) {
+  for (std::int64_t unit = 0; unit != std::ssize(delay_units_ns); ++unit) {
+    const std::int64_t count = (delay_ns - 1) / delay_units_ns[unit] + 1;
+    if (count < counts_per_unit) return static_cast<std::uint16_t>(unit * counts_per_unit + count);
+  }
+  return 0;
+}
+
+/// Returns the latest time in the schedule of a due periodic timer that is not after `now_ns`.
+std::int64_t latest_scheduled_ns(const TimerSlot& slot, std::int64_t now_ns) {
+  const std::int64_t scheduled_ns = slot.deadline_ns - decode_delay_ns(slot.failure().delay);
+  return now_ns - (now_ns - scheduled_ns) % slot.period_ns;
+}
+
+/// Returns the time from the latest deadline in the schedule of a stuck periodic timer to its next attempt.
+std::int64_t scheduled_delay_ns(const TimerSlot& slot, const TimerFailure& failure) {
+  return failure.delay != 0 ? decode_delay_ns(failure.delay) : slot.period_ns;
+}
+
+}  // namespace
+
+std::int64_t retry_delay_ns(std::uint32_t attempts) {
+  constexpr std::int64_t first_ns = 10'000'000;
+  constexpr std::uint32_t max_doublings = 16;  // Keeps the shift from overflowing.
+  return std::min(first_ns << std::min(attempts - 1, max_doublings), 60 * second_ns);
+}
 
 void ActorTimers::save(TimerSlot& slot) {
   static_assert(sizeof slot == 40 && alignof(TimerSlot) == 8, "a slot must overlap exactly three units");
@@ -40,18 +85,42 @@ std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
     cancel(id);
     return std::nullopt;
   }
-  const std::int64_t wait_ns = slot.period_ns - (now_ns - slot.deadline_ns) % slot.period_ns;
   save(slot);
-  if (slot.next_free != 0) --slot.next_free;
-  if (__builtin_add_overflow(now_ns, wait_ns, &slot.deadline_ns)) slot.deadline_ns = INT64_MAX;
+  slot.deadline_ns = saturated_deadline_ns(latest_scheduled_ns(slot, now_ns), slot.period_ns);
+  slot.next_free = 0;
   return slot.deadline_ns;
 }
 
-void ActorTimers::note_skip(TimerId id) {
-  if (!contains(id)) return;
+void ActorTimers::note_failure(TimerId id, std::int64_t now_ns, TrapKind trap, bool has_crashed) {
   TimerSlot& slot = slots()[slot_of(id)];
+  const TimerFailure earlier = slot.failure();
+  TimerFailure failure{.attempts = static_cast<std::uint8_t>(std::min(earlier.attempts + 1, UINT8_MAX)), .trap = trap};
+  std::int64_t deadline_ns = saturated_deadline_ns(now_ns, retry_delay_ns(failure.attempts));
+
+  if (has_crashed && (slot.period_ns <= 0 || earlier.trap == TrapKind::skipped)) {
+    deadline_ns = TimerSlot::never;
+  } else if (slot.period_ns > 0) {
+    const std::int64_t scheduled_ns = latest_scheduled_ns(slot, now_ns);
+    const std::uint16_t delay = has_crashed ? 0 : encode_delay(deadline_ns - scheduled_ns);
+    if (decode_delay_ns(delay) < slot.period_ns) failure.delay = delay;
+    deadline_ns = saturated_deadline_ns(scheduled_ns, scheduled_delay_ns(slot, failure));
+  }
+
   save(slot);
-  if (std::exchange(slot.next_free, 2U) != 0) cancel(id);
+  slot.deadline_ns = deadline_ns;
+  slot.next_free = std::bit_cast<std::uint32_t>(failure);
+}
+
+void ActorTimers::retry(TimerId id, std::int64_t now_ns) {
+  TimerSlot& slot = slots()[slot_of(id)];
+  if (slot.deadline_ns <= now_ns) return;
+  TimerFailure failure = slot.failure();
+  const bool has_schedule = slot.period_ns > 0 && slot.deadline_ns != TimerSlot::never;
+
+  save(slot);
+  slot.deadline_ns = has_schedule ? slot.deadline_ns - scheduled_delay_ns(slot, failure) : now_ns;
+  failure.delay = 0;
+  slot.next_free = std::bit_cast<std::uint32_t>(failure);
 }
 
 bool ActorTimers::cancel(TimerId id) {
@@ -104,8 +173,8 @@ void ActorTimers::make_room() {
 }
 
 void ActorTimers::grow() {
-  constexpr std::uint32_t first_capacity = 4;
   const std::uint32_t old_capacity = header_.timer_capacity;
+  const std::uint32_t first_capacity = header_.call_units != 0 ? 4 : 1;  // Many actors have one timer and no calls.
   const std::uint32_t capacity = old_capacity == 0 ? first_capacity : 2 * old_capacity;
   const BlockRef ref = arena_.allocate(capacity * static_cast<std::uint32_t>(sizeof(TimerSlot)));
   auto* const fresh = reinterpret_cast<TimerSlot*>(arena_.at(ref));

@@ -135,6 +135,16 @@ std::string_view name_after_renames(const TypeCode* owner, std::string_view name
   return name;
 }
 
+std::string path_of_part(const std::string& path, const StateType& type, std::size_t index) {
+  if (type.kind == "struct") return path.empty() ? type.parts[index].name : path + "." + type.parts[index].name;
+  if (container_step(type.kind) == ConversionStep::optional) return path;
+  return path + (index + 1 < type.parts.size() ? "[key]" : "[]");
+}
+
+std::string hook_key(std::uint32_t from, const std::string& path) {
+  return fmt::format("hook From<{}> of state{}{}", from, path.empty() ? "" : " field ", path);
+}
+
 std::vector<Conversion> identity_conversions(const StateTable& table) {
   std::vector<Conversion> all(table.types().size());
   plan_identity({&table}, all);
@@ -246,10 +256,8 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
   const bool stays_sequence =
       (step == vector || step == ring) && (old_step == array || old_step == vector || old_step == ring);
   if (!stays_sequence && !stays_map && (old_step != step || was.parameter > is->parameter)) return false;
-  for (std::size_t i = 0; i < was.parts.size(); ++i) {
-    const char* const subscript = step == optional ? "" : i + 1 < was.parts.size() ? "[key]" : "[]";
-    container.parts.push_back({&plan(old_.type(was.parts[i]), is.part(i), path + subscript, owner)});
-  }
+  for (std::size_t i = 0; i < was.parts.size(); ++i)
+    container.parts.push_back({&plan(old_.type(was.parts[i]), is.part(i), path_of_part(path, was, i), owner)});
   if (step == array && is_plain_copy(container)) container.step = copy;
   if (step == map) {
     const Conversion& key = *container.parts[0].conversion;
@@ -264,15 +272,16 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
 bool ConversionPlan::plan_struct(Conversion& structure, const std::string& path) {
   plan_hook(structure, path);
   if (structure.was->kind != "struct") {
+    adds_field_ = true;
     if (structure.hook != nullptr || !hosts_one_value(*structure.is)) return structure.hook != nullptr;
     structure.parts.push_back({&plan(*structure.was, structure.is.part(0), path, nullptr), 0, 0, "saved"});
     return true;
   }
   // The change log is the last field. It is empty in a migration.
   const bool drops_log = structure.was->is_hosted() && !structure.is->is_hosted();
-  for (const StatePart& field :
-       std::span(structure.was->parts).first(structure.was->parts.size() - (drops_log ? 1 : 0)))
-    plan_field(structure, field, path.empty() ? field.name : path + "." + field.name);
+  for (std::size_t i = 0; i < structure.was->parts.size() - (drops_log ? 1 : 0); ++i)
+    plan_field(structure, structure.was->parts[i], path_of_part(path, *structure.was, i));
+  adds_field_ |= structure.parts.size() < structure.is->parts.size();
   if (!structure.parts.empty() && is_plain_copy(structure)) structure.step = ConversionStep::copy;
   return true;
 }
@@ -293,6 +302,8 @@ void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
       structure.hook = hook.run;
       runs_hook_ = true;
       actions_.push_back({path, "is converted by its migrate() hook"});
+    } else if (hook.from < from_) {
+      earlier_hooks_.emplace(hook.from, path);
     }
   }
 }

@@ -27,6 +27,11 @@ struct TargetType {
 /// renamed or `owner` is null.
 [[nodiscard]] std::string_view name_after_renames(const TypeCode* owner, std::string_view name);
 
+/// Returns the path of part `index` of the type at `path`, as in StateChange.
+[[nodiscard]] std::string path_of_part(const std::string& path, const StateType& type, std::size_t index);
+/// Returns the key under which a manifest lists the hook for From<from> of the struct at `path`.
+[[nodiscard]] std::string hook_key(std::uint32_t from, const std::string& path);
+
 struct Conversion {
   enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, table, stream };
   /// Describes how to convert one part of a value: a struct's field, or a container's keys or elements. A Table has
@@ -70,6 +75,13 @@ class ConversionPlan {
   /// Returns what the upgrade will do: the migrate() hooks that it runs and the fields that it renames or drops.
   [[nodiscard]] const std::vector<StateChange>& actions() const { return actions_; }
   [[nodiscard]] bool runs_hook() const { return runs_hook_; }
+  /// Returns true if any struct has a field that gets no old value.
+  [[nodiscard]] bool adds_field() const { return adds_field_; }
+  /// Returns the N and the old path of each hook for an earlier upgrade.
+  [[nodiscard]] const std::set<std::pair<std::uint32_t, std::string>>& earlier_hooks() const { return earlier_hooks_; }
+  /// Makes the conversions omit the calls of their hooks.
+  void disable_hooks() { calls_hooks_ = false; }
+  [[nodiscard]] bool calls_hooks() const { return calls_hooks_; }
   /// Returns true if a map with this old key type may iterate in a different order after the upgrade.
   [[nodiscard]] bool reorders(const StateType& key) const { return reordered_keys_.contains(&key); }
 
@@ -91,7 +103,10 @@ class ConversionPlan {
   std::set<const StateType*> reordered_keys_;
   std::vector<StateChange> problems_;
   std::vector<StateChange> actions_;
+  std::set<std::pair<std::uint32_t, std::string>> earlier_hooks_;
   bool runs_hook_ = false;
+  bool adds_field_ = false;
+  bool calls_hooks_ = true;
 };
 
 }  // namespace lockstep::detail

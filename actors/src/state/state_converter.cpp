@@ -165,7 +165,7 @@ void StateConverter::convert_struct(const Conversion& how, std::uint64_t at, std
       rethrow_within(fmt::format(".{}", field.old_name));
     }
   }
-  if (how.hook != nullptr) how.hook(to, view(how, at));
+  if (how.hook != nullptr && plan_.calls_hooks()) how.hook(to, view(how, at));
   // The converted value counts as a save.
   if (how.is->is_hosted() && !how.was->is_hosted())
     reinterpret_cast<ChangeLog*>(to + how.is->parts.back().offset)->restart();

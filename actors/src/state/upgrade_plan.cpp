@@ -36,15 +36,29 @@ Manifest::Properties schema_members(const Manifest::Properties& all, const std::
   return members;
 }
 
+/// The manifests of this execution version and later list hooks and declarations.
+constexpr std::uint32_t first_version_with_hooks = 9;
+
+/// Lists the changes between two manifests, except for those that the plan describes in its own words.
+std::vector<std::string> listed_changes(const Manifest& before, const Manifest& after) {
+  std::vector<std::string> changes = compare(before, after);
+  std::erase_if(changes, [](const std::string& change) {
+    return change.contains(": hook ") || change.contains(": former name ") || change.contains(": declaration ");
+  });
+  return changes;
+}
+
 class UpgradePlanner {
  public:
-  UpgradePlanner(const Manifest& old, const Application& application, const ReleaseHistory& history)
-      : old_(old),
+  UpgradePlanner(const Manifest& old, const Application& application, const ReleaseHistory& history, PlanScope scope)
+      : stored_(old),
+        old_(old.renamed_as_in(application.manifest())),
         history_(history),
+        scope_(scope),
         application_(application),
-        before_(old.properties()),
+        before_(old_.properties()),
         after_(application.manifest().properties()),
-        plan_{old.release(), application.release(), compare(old, application.manifest())} {
+        plan_{old.release(), application.release(), listed_changes(old_, application.manifest())} {
     // A manifest omits deprecated fields at the end of a table. Add them from the full schemas, so that they are not
     // reported as removed.
     for (const auto& schema : application.message_schemas())
@@ -54,14 +68,17 @@ class UpgradePlanner {
   UpgradePlan run() && {
     plan_.hooks_from = plan_.from;
     plan_.history = history_;
-    if (plan_.to > plan_.from) check_later_release();
-    if (number_after(before_["execution version"], "") > execution_version)
+    const bool has_actors = scope_ != PlanScope::incident_without_actors;
+    if (has_actors && plan_.to > plan_.from) check_later_release();
+    if (old_version() > execution_version)
       reject("the data was written by a newer version of lockstep; build this program with that version");
-    for (const auto& [name, state] : old_.states()) check_actor(name, state);
+    for (const auto& [name, state] : old_.states())
+      if (has_actors) check_actor(name, state);
     for (const auto& [name, kind] : properties_under(before_, "type ")) {
       if (!name.contains(':') && after_.contains("type " + name)) check_schema_type(name, kind);
     }
-    if (plan_.to < plan_.from) check_rollback();
+    if (scope_ == PlanScope::upgrade) check_names();
+    if (has_actors && plan_.to < plan_.from) check_rollback();
     warn_of_ambiguous_names();
     return std::move(plan_);
   }
@@ -72,11 +89,34 @@ class UpgradePlanner {
     plan_.problems.push_back(fmt::format(text, std::forward<Args>(args)...));
   }
 
+  template <class... Args>
+  void warn(fmt::format_string<Args...> text, Args&&... args) {
+    plan_.warnings.push_back(fmt::format(text, std::forward<Args>(args)...));
+  }
+
+  [[nodiscard]] std::uint64_t old_version() const {
+    const auto found = before_.find("execution version");
+    return found != before_.end() ? number_after(found->second, "") : 0;
+  }
+  /// Returns the value of the key "actor NAME: KEY", or an empty string.
+  [[nodiscard]] static std::string property(const Manifest::Properties& all, const ActorType& actor,
+                                            std::string_view key) {
+    const auto found = all.find(fmt::format("actor {}: {}", actor.name, key));
+    return found != all.end() ? found->second : "";
+  }
+  [[nodiscard]] static bool retires(const ActorType& actor, std::string_view name) {
+    return std::ranges::count(actor.table().code(0).retires, name) != 0;
+  }
+  /// Returns what an actor type of the old release has become, or null.
+  [[nodiscard]] const ActorType* successor_of(const std::string& name) const {
+    return application_.actor(old_.actor_id(name));
+  }
+
   void check_later_release() {
     // The rollback itself has taken a number of the data, which the program may skip too.
     const bool is_rolled_back = plan_.from < history_.rolled_back_release;
     const std::uint32_t highest = is_rolled_back ? history_.rolled_back_release + 2 : plan_.from + 1;
-    if (plan_.to > highest)
+    if (plan_.to > highest && scope_ == PlanScope::upgrade)
       return reject(
           "this program declares release {0}, but the data belongs to release {1}; first upgrade to the "
           "program that declares release {2}, or set `.release = {2}` if there is none",
@@ -91,9 +131,14 @@ class UpgradePlanner {
     for (std::uint32_t from = plan_.from; from != plan_.to; ++from) {
       const ActorType* const actor = find_actor_with_hook(from);
       if (actor == nullptr) continue;
+      if (has_hooks && scope_ != PlanScope::upgrade)
+        return reject(
+            "the journal needs the hooks for From<{}> and From<{}>, but a migration runs the hooks of one release; "
+            "record the incident again with a later release, or build its state with send()",
+            plan_.hooks_from, from);
       if (has_hooks)
         return reject(
-            "the migrate() hooks for From<{0}> and From<{1}> have both not run, but an upgrade runs the hooks of one "
+            "the hooks for From<{0}> and From<{1}> have both not run, but an upgrade runs the hooks of one "
             "release; merge them into hooks for From<{1}>",
             plan_.hooks_from, from);
       has_hooks = true;
@@ -104,18 +149,18 @@ class UpgradePlanner {
     // Otherwise two programs with one number would read the values differently.
     if (has_hooks && plan_.to <= history_.rolled_back_release)
       reject(
-          "this program has a migrate() hook for From<{}>, but the data has already belonged to a release {} without "
+          "this program has a hook for From<{}>, but the data has already belonged to a release {} without "
           "that hook; set `.release = {}`",
           plan_.hooks_from, history_.rolled_back_release, history_.rolled_back_release + 1);
   }
 
   [[nodiscard]] const ActorType* find_actor_with_hook(std::uint32_t from) const {
     for (const auto& [name, state] : old_.states()) {
-      const ActorType* const actor = application_.actor(name_id(name));
+      const ActorType* const actor = successor_of(name);
       if (actor == nullptr) continue;
       detail::ConversionPlan conversions(state, from, plan_.to);
       conversions.add(state.root(), actor->table());
-      if (conversions.runs_hook()) return actor;
+      if (conversions.runs_hook() || actor->upgraded_from == from) return actor;
     }
     return nullptr;
   }
@@ -125,7 +170,7 @@ class UpgradePlanner {
     plan_.history.rolled_back_release = std::max(history_.rolled_back_release, plan_.from);
     std::string obstacles;
     if (!plan_.is_compatible() || old_.states() != application_.manifest().states()) {
-      for (const std::string& change : compare(application_.manifest(), old_))
+      for (const std::string& change : listed_changes(application_.manifest(), old_))
         if (!change.starts_with("release ")) obstacles += change + "; ";
       if (obstacles.empty()) return;
     }
@@ -144,30 +189,182 @@ class UpgradePlanner {
     if (history_.hook_actor_type == 0)
       return "a migrate() hook may have run, because no upgrade from that release is recorded";
     const ActorType* const actor = application_.actor(history_.hook_actor_type);
-    return fmt::format("a migrate() hook of {} has run in the upgrade to release {}",
+    return fmt::format("upgraded() or a migrate() hook of {} has run in the upgrade to release {}",
                        actor != nullptr ? actor->name : "a later actor type", history_.oldest_release);
   }
 
   void check_actor(const std::string& name, const StateDescriptor& state) {
-    const ActorType* const actor = application_.actor(name_id(name));
-    if (actor == nullptr) {
-      if (std::ranges::count(application_.retired_actors(), name) != 0)
-        return plan_.changes.push_back(fmt::format("actor type {} is retired, so its actors are deleted", name));
-      return reject(
-          "actor {0} would be lost; to delete all actors of this type, pass "
-          "`.retired_actors = {{\"{0}\"}}` to lockstep::run()",
-          name);
-    }
+    const ActorType* const actor = successor_of(name);
+    if (actor == nullptr) return check_removed_actor(name);
+
     detail::ConversionPlan conversions(state, plan_.hooks_from, plan_.to);
     conversions.add(state.root(), actor->table());
     for (const StateChange& problem : conversions.problems()) reject("actor {}: {}", name, problem.text());
     for (const StateChange& action : conversions.actions()) add_action(name, action);
-    check_accepted_messages(*actor);
-    check_events(*actor);
+    for (const auto& [from, path] : conversions.earlier_hooks()) {
+      const std::string hook = StateChange{path, fmt::format("has a migrate() hook for From<{}>", from)}.text();
+      if (property(before_, *actor, detail::hook_key(from, path)).empty()) reject_late_hook(*actor, hook, from);
+    }
+
+    ActorUpgrade& upgrade = plan_.actors[actor->id];
+    upgrade = {.runs_hook = conversions.runs_hook(), .adds_field = conversions.adds_field()};
+    plan_upgraded(*actor, upgrade);
+    plan_timers(*actor, upgrade);
+    if (scope_ == PlanScope::upgrade) check_clients(*actor);
     const bool has_larger_answers = check_calls(*actor);
-    if (has_larger_answers || !conversions.actions().empty() ||
+    if (has_larger_answers || !conversions.actions().empty() || !upgrade.cancelled_timers.empty() ||
         state != application_.manifest().states().at(actor->name))
       plan_.migrated_actors.push_back(name);
+  }
+
+  void check_removed_actor(const std::string& name) {
+    if (std::ranges::count(application_.retired_actors(), name) != 0)
+      return plan_.changes.push_back(fmt::format("actor type {} is retired, so its actors are deleted", name));
+    if (application_.manifest().actor_id(name) != 0)
+      return reject(
+          "actor {} would be lost, because its Renames give it another first name than in the data; list each "
+          "rename that the type has had, oldest first, and no other pair that ends in its name",
+          name);
+    reject(
+        "actor {0} would be lost; to delete all actors of this type, pass `.retired_actors = {{\"{0}\"}}` to "
+        "lockstep::run(), or to rename it, add `using Renames = lockstep::Renames<\"{0}\", \"NEW_NAME\">;` to it",
+        name);
+  }
+
+  /// Rejects a hook for an earlier upgrade that the old manifest does not list.
+  void reject_late_hook(const ActorType& actor, const std::string& hook, std::uint32_t from) {
+    if (from >= plan_.from) return;  // The upgrade skips that release, and choose_hooks() has seen the hook.
+    const bool has_never_run = history_.oldest_release != 0 && history_.oldest_release <= from;
+    // Before a rollback, the later releases may have deleted the hook.
+    const bool is_unknown = plan_.to < plan_.from || (old_version() < first_version_with_hooks && !has_never_run);
+    if (is_unknown)
+      return warn("actor {}: {}, and the data does not record whether that has run; it will not run now", actor.name,
+                  hook);
+    reject(
+        "actor {0}: {1}, which would never run, because the data is already at release {2}, whose program lacks it; "
+        "change it to From<{2}> and set `.release = {3}`, or delete it if an earlier program has run it",
+        actor.name, hook, plan_.from, plan_.from + 1);
+  }
+
+  void plan_upgraded(const ActorType& actor, ActorUpgrade& upgrade) {
+    const std::uint32_t from = actor.upgraded_from;
+    const std::string hook = fmt::format("it has upgraded() for From<{}>", from);
+    upgrade.runs_upgraded = from == plan_.hooks_from && from < plan_.to;
+    upgrade.keeps_upgraded = from != 0 && number_after(property(before_, actor, "hook upgraded()"), "<") == from;
+    if (upgrade.runs_upgraded)
+      return plan_.changes.push_back(fmt::format("actor {}: upgraded() runs for each existing actor", actor.name));
+
+    if (from >= plan_.to) {
+      reject("actor {}: {}, but this program declares release {}; set `.release = {}`", actor.name, hook, plan_.to,
+             from + 1);
+    } else if (from != 0 && !upgrade.keeps_upgraded) {
+      reject_late_hook(actor, hook, from);
+    }
+    if (upgrade.keeps_upgraded && plan_.to >= plan_.from)
+      plan_.changes.push_back(fmt::format("actor {}: upgraded() runs only for any actor that still waits", actor.name));
+    warn_of_start(actor);
+  }
+
+  /// A new or changed start() usually sets a timer for a new message.
+  void warn_of_start(const ActorType& actor) {
+    const auto is_new_message = [&](const Handler& handler) {
+      return !handler.from_clients && property(before_, actor, fmt::format("message {}", handler.message_name)).empty();
+    };
+    const bool is_new =
+        old_version() >= first_version_with_hooks && property(before_, actor, "declaration start()").empty();
+    if (actor.start == nullptr || !(is_new || std::ranges::any_of(actor.handlers, is_new_message))) return;
+    warn(
+        "actor {}: start() does not run for existing actors; if they need a new timer, set it in `void "
+        "upgraded(lockstep::From<{}>, lockstep::Context&)`",
+        actor.name, plan_.from);
+  }
+
+  void plan_timers(const ActorType& actor, ActorUpgrade& upgrade) {
+    for (const auto& [message, use] : properties_under(before_, fmt::format("actor {}: message ", actor.name))) {
+      const Handler* const handler = application_.find(actor.id, name_id(message));
+      if (use.contains("query") || !retires(actor, message) || (handler != nullptr && !handler->is_query())) continue;
+      upgrade.cancelled_timers.push_back(name_id(message));
+      plan_.changes.push_back(fmt::format("actor {}: any timers of {} are cancelled", actor.name, message));
+    }
+  }
+
+  /// Checks that each name of the old release still leads to the same actors.
+  void check_names() {
+    for (const auto& [name, id] : stored_.actor_ids()) {
+      const std::uint32_t new_id = application_.manifest().actor_id(name);
+      if (new_id != 0 && new_id != id)
+        reject("old clients of {} would reach the actors of another type; give that type another name", name);
+
+      const ActorType* const actor = application_.actor(id);
+      if (actor == nullptr) continue;
+      if (stored_.states().contains(name) && name != actor->name)
+        plan_.changes.push_back(fmt::format("actor type {} is renamed to {}", name, actor->name));
+      if (new_id == 0 && !retires(*actor, name))
+        reject("actor {0}: old clients can no longer call it {1}; keep that name in Renames, or add it to Retires",
+               actor->name, name);
+    }
+  }
+
+  void check_clients(const ActorType& actor) {
+    check_accepted_messages(actor);
+    check_events(actor);
+    check_linked_calls(actor);
+    warn_of_fewer_actors(actor);
+    warn_of_new_replies(actor);
+
+    for (const auto& [stream, access] : properties_under(before_, fmt::format("actor {}: stream ", actor.name))) {
+      if (access == "public" && property(after_, actor, "stream " + stream) != access)
+        warn("actor {}: clients can no longer subscribe to the stream {}", actor.name, stream);
+    }
+    const std::string relay = property(before_, actor, "declaration relay");
+    if (!relay.empty() && relay != std::to_string(actor.relay))
+      warn("the GroupLink no longer accepts the principal {}; give the relay a credential for {}", relay, actor.relay);
+  }
+
+  /// Another group may call any message that the link lists and the actor handles.
+  void check_linked_calls(const ActorType& actor) {
+    const ActorType* const link = application_.actor(detail::link_type);
+    if (link == nullptr || link == &actor) return;
+    for (const auto& [message, answer] : properties_under(before_, fmt::format("actor {}: call ", link->name))) {
+      if (property(before_, actor, "message " + message).empty() || retires(actor, message)) continue;
+      if (link->find_call(name_id(message)) != nullptr && application_.find(actor.id, name_id(message)) != nullptr)
+        continue;
+      reject(
+          "actor {0}: other groups can no longer call it with {1}; keep its handler and its Call in the GroupLink, or "
+          "add `using Retires = lockstep::Retires<\"{1}\">;` to the actor",
+          actor.name, message);
+    }
+  }
+
+  /// Warns of the changes that make a message fail if its actor does not exist yet.
+  void warn_of_fewer_actors(const ActorType& actor) {
+    for (const Handler& handler : actor.handlers) {
+      const std::string use = property(before_, actor, fmt::format("message {}", handler.message_name));
+      if (use.contains("Creates") && !handler.creates && !handler.is_query())
+        warn("actor {}: {} no longer creates the actor, and fails with no_actor instead", actor.name,
+             handler.message_name);
+    }
+    if (!property(before_, actor, "declaration queries_initial_state").empty() && !actor.queries_initial_state)
+      warn("actor {}: a query of a missing actor now fails with no_actor", actor.name);
+
+    const std::string keys = property(before_, actor, "Keys");
+    const KeyRule::Kind kind = old_.keys(actor.name).kind;
+    bool keeps_keys = kind == actor.keys.kind;
+    if (kind == KeyRule::Kind::integer)
+      keeps_keys = actor.keys.contains(number_after(keys, "")) && actor.keys.contains(number_after(keys, " to "));
+    if (kind == KeyRule::Kind::string) keeps_keys &= number_after(keys, " at most ") <= actor.keys.max_bytes;
+    if (!keeps_keys) warn("actor {}: a message now fails unless its key is {}", actor.name, actor.keys.describe());
+  }
+
+  void warn_of_new_replies(const ActorType& actor) {
+    for (const Handler& handler : actor.handlers) {
+      const std::string prefix = fmt::format("actor {}: declaration ReplyTo {} ", actor.name, handler.message_name);
+      const Manifest::Properties known = properties_under(before_, prefix);
+      for (const auto& [reply, value] : properties_under(after_, prefix)) {
+        if (!known.empty() && !known.contains(reply))
+          warn("actor {}: old clients may not expect the outcome {} of {}", actor.name, reply, handler.message_name);
+      }
+    }
   }
 
   /// Adds an action, such as a rename, to the plan. The plan's list of changes may already show the same field as
@@ -195,7 +392,7 @@ class UpgradePlanner {
 
   void check_accepted_messages(const ActorType& actor) {
     for (const auto& [message, use] : properties_under(before_, fmt::format("actor {}: message ", actor.name))) {
-      if (!use.starts_with("Accepts") || std::ranges::count(actor.table().code(0).retires, message) != 0) continue;
+      if (!use.starts_with("Accepts") || retires(actor, message)) continue;
       const Handler* const handler = application_.find(actor.id, name_id(message));
       if (handler != nullptr && handler->from_clients && handler->is_query() == use.contains("query")) continue;
       reject(
@@ -212,7 +409,7 @@ class UpgradePlanner {
       const std::string old_name = key.substr(key.rfind(' ') + 1);
       const StreamType* const stream = actor.find_stream(name_id(detail::name_after_renames(&code, old_name)));
       if (stream == nullptr || stream->find_event(name_id(event)) != nullptr) continue;
-      if (std::ranges::count(code.retires, event) != 0) continue;
+      if (retires(actor, event)) continue;
       reject(
           "actor {0}: subscribers of {1} would miss the stored events of type {2}; keep the type in the stream's list, "
           "or add `using Retires = lockstep::Retires<\"{2}\">;` to the actor",
@@ -282,8 +479,8 @@ class UpgradePlanner {
     };
     for (const ActorType& actor : application_.actors()) {
       const auto messages = properties_under(before_, fmt::format("actor {}: message ", actor.name));
-      for (const auto& [name, state] : old_.states())
-        if (!old_.states().contains(actor.name) && application_.actor(name_id(name)) != nullptr)
+      for (const auto& [name, id] : stored_.actor_ids())
+        if (stored_.actor_id(actor.name) == 0 && id != actor.id && application_.actor(id) != nullptr)
           check(name, actor.name);
       for (const Handler& handler : actor.handlers)
         for (const auto& [name, use] : messages)
@@ -333,8 +530,10 @@ class UpgradePlanner {
     }
   }
 
-  const Manifest& old_;
+  const Manifest& stored_;
+  const Manifest old_;  // Like stored_, but its actor types have their new names.
   const ReleaseHistory history_;
+  const PlanScope scope_;
   const Application& application_;
   Manifest::Properties before_;
   Manifest::Properties after_;
@@ -342,6 +541,11 @@ class UpgradePlanner {
 };
 
 }  // namespace
+
+bool UpgradePlan::runs_hooks() const {
+  return std::ranges::any_of(actors,
+                             [](const auto& each) { return each.second.runs_hook || each.second.runs_upgraded; });
+}
 
 std::string UpgradePlan::text() const {
   std::string lines = fmt::format("plan from release {} to release {}:\n", from, to);
@@ -353,8 +557,9 @@ std::string UpgradePlan::text() const {
   return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;
 }
 
-UpgradePlan plan_upgrade(const Manifest& old, const Application& application, const ReleaseHistory& history) {
-  return UpgradePlanner(old, application, history).run();
+UpgradePlan plan_upgrade(const Manifest& old, const Application& application, const ReleaseHistory& history,
+                         PlanScope scope) {
+  return UpgradePlanner(old, application, history, scope).run();
 }
 
 }  // namespace lockstep

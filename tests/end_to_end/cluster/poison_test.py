@@ -57,10 +57,16 @@ def test_null_and_assertion_are_traps(data):
                 )
         fails(5, ["null_pointer"], *node.client_command("send", "faulty/1", "poison.Fault", "{}"))
         node.wait_log("the message has no where, how")
-        node.wait("the timers have fired", lambda: node.metrics().get('lockstep_traps_total{kind="assertion"}') == 3)
+        node.wait("the timers have fired", lambda: node.status().get("stuck_calls", {}).get("timers") == 2)
+        timers = json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"]
+        assert [timer["trap"] for timer in timers] == ["null_pointer", "assertion"]
+        for timer in timers:
+            capture(lockstep, "resolve", timer["id"], "--discard", "--admin", node.addresses["admin"])
+        node.wait("the timers are cancelled", lambda: not node.status()["alerts"])
+        traps = sum(node.metrics()[f'lockstep_traps_total{{kind="{kind}"}}'] for kind in ("null_pointer", "assertion"))
         assert "null pointer" in poison_probe(node, "null")
         node.stop()
-    assert run_json(poison, "replay", "verify", "--data", data, "--executors", "1")["traps"] == 7
+    assert run_json(poison, "replay", "verify", "--data", data, "--executors", "1")["traps"] == traps >= 7
 
 
 def test_a_trap_leaves_no_exception_and_a_bounded_leak(data):

@@ -284,7 +284,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
     with serve(f"{build}/tests/explore/faulty", f"{work}/faulty") as node:
         send_request(node, "Faulty/8", "faulty.Poke", {"value": 2}, status=None)
         open_console(browser, node)
-        browser.click(".traps a", "1 stuck call")
+        browser.click(".traps a", "1 stuck handler")
         browser.see(".stuck", "Faulty/8#")
         browser.see(".failures", "value: 2")
         browser.see(".result", "no skipped handler call")

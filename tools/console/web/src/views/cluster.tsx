@@ -87,7 +87,7 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
         ))}{" "}
         since the node started.{" "}
         <a href={link("failures")}>
-          {plural(of("lockstep_calls_stuck", "") ?? 0, "stuck call")},{" "}
+          {plural(of("lockstep_calls_stuck", "") ?? 0, "stuck handler")},{" "}
           {plural(of("lockstep_skipped_crashes", "") ?? 0, "skipped crash", "es")}
         </a>
         .

@@ -27,10 +27,10 @@ function StuckCalls({ info }: { info: Info }) {
         </a>
       </p>
     );
-  if (total === 0) return <p class="note">{status ? "No call is stuck." : "Asking the node."}</p>;
+  if (total === 0) return <p class="note">{status ? "No call, timer or upgrade is stuck." : "Asking the node."}</p>;
   return (
     <>
-      <Table class="stuck" columns={["Call", "Request", "Handler", wide("Trap"), numeric("Attempts")]}>
+      <Table class="stuck" columns={["ID", "Message", "Handler", wide("Trap"), numeric("Attempts")]}>
         {first.map(({ id, request, handler, trap, attempts }) => (
           <tr key={id}>
             <td>
@@ -50,8 +50,8 @@ function StuckCalls({ info }: { info: Info }) {
         ))}
       </Table>
       <p class="note">
-        {total > first.length && `These are ${first.length} of ${count(total)} stuck calls. `}Remove the cause, or see{" "}
-        <code>lockstep resolve --help</code>.
+        {total > first.length && `These are ${first.length} of ${count(total)} stuck handlers. `}Remove the cause, or
+        see <code>lockstep resolve --help</code>.
       </p>
     </>
   );
@@ -87,7 +87,7 @@ function Skips() {
   );
 }
 
-/** Lists what has gone wrong: stuck calls, skipped handler calls and failed requests. */
+/** Lists what has gone wrong: stuck handlers, skipped handler calls and failed requests. */
 export function Failures({ info, given: { actor, text, to, skip } }: { info: Info; given: Given }) {
   const manifest = useQuery<Manifest>("manifest", {}).data;
   const halted = useStatus(info)?.halted;
@@ -107,7 +107,7 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
       )}
       <div class="columns">
         <div>
-          <h2>Stuck calls</h2>
+          <h2>Stuck handlers</h2>
           <StuckCalls info={info} />
         </div>
         <div>

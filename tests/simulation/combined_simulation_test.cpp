@@ -185,6 +185,7 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   setup.has_few_resources = has[greedy_user];
   setup.has_tight_budget = has[tight_budget];
   setup.has_raft_thread = has[raft_thread];
+  setup.has_many_shards = has[upgrades];
   if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
@@ -489,6 +490,9 @@ TEST_CASE("the guarantees hold when features meet") {
                             "kills_in_catch_up",
                             "kills_in_pause",
                             "kills_in_switch",
+                            "kills_among_waiting_actors",
+                            "upgrades_of_waiting_actors",
+                            "upgraded_offices",
                             "actors_kept_in_pause",
                             "actors_migrated_in_pause",
                             "denied_requests",

@@ -46,6 +46,20 @@ constexpr const char* modest_token = "the token of a modest service";
 constexpr const char* group_names[] = {"us", "eu"};
 constexpr std::uint64_t offices = 3;
 
+constexpr std::uint32_t many_shards = 128;
+
+/// Returns the keys of the kiosks, which are offices that only an upgrade uses. They share one of many_shards, so their
+/// upgraded() handlers take many batches.
+inline const std::vector<std::uint64_t>& kiosks() {
+  static const std::vector<std::uint64_t> keys = [] {
+    std::vector<std::uint64_t> found;
+    for (std::uint64_t key = offices; found.size() != 500; ++key)
+      if (shard_of(Address{name_id("office"), 0, key}, many_shards) == 0) found.push_back(key);
+    return found;
+  }();
+  return keys;
+}
+
 /// If set, an office calls this with each Credit.
 inline std::function<void(const regions::Credit&, const Context&)> before_credit;
 /// One step of an office's history.
@@ -101,7 +115,8 @@ struct OfficeWith {
 
   std::int64_t cents = 0;  // May be negative, so the sum over all groups is 0.
   std::uint64_t calls = 0;
-  std::conditional_t<Release == 1, std::uint32_t, std::uint64_t> widened = 7;  // Makes an upgrade convert each office.
+  // Must be 1 when a handler of a later release runs. Its type makes an upgrade convert each office.
+  std::conditional_t<Release == 1, std::uint32_t, std::uint64_t> upgrades = Release == 1 ? 0 : 1;
   Set<std::uint64_t> open_calls;
   Map<std::uint64_t, std::uint64_t> last_call_of;
   std::int64_t credited = 0, answers = 0, refunds = 0, full_links = 0, skips = 0;
@@ -116,7 +131,23 @@ struct OfficeWith {
   CheckedTally<Release> tally;    // Unused until the first "hosted" Transfer.
   Hosted<HostedHistory> history;  // Likewise.
 
+  /// Pays an office or a kiosk, which may still be waiting. Release 1 never runs this.
+  void upgraded(From<1>, Context& cx) {
+    ++upgrades;
+    --cents;
+    const std::uint64_t key = cx.self().key;
+    cx.send<regions::Deposit>(ref<OfficeWith>(key % 16 == 0 ? kiosks()[key % 250] : key % offices), 0U, 1U);
+    if (key >= offices) return;
+
+    ++timers;
+    cx.after<regions::Settled>(20ms, 2 * offices + key, 1U, 1U, false);
+  }
+  void check_upgraded() {
+    if (Release != 1 && upgrades != 1) upgrades = 100;
+  }
+
   void on(const regions::Transfer& m, Cx& cx) {
+    check_upgraded();
     if (transfers.contains(m.to())) ++repeated_calls;
     transfers.insert(m.to());
     tally.is_used |= m.region()->string_view() == "hosted";
@@ -151,6 +182,8 @@ struct OfficeWith {
     } else if (how == "draft") {
       draft = std::string(draft.empty() && m.cents() % 4 == 0 ? 150'000 : 0, 'x');
       if (m.cents() % 16 == 1) cx.compact();
+    } else if (how == "kiosks") {
+      for (const std::uint64_t key : kiosks()) cx.send<regions::Deposit>(ref<OfficeWith>(key), 0U, 0U);
     } else if (how == "hosted") {
       trap_sometimes(m, "tallies_in_traps");
     } else if (how == "call") {
@@ -176,6 +209,7 @@ struct OfficeWith {
   }
   /// A timer that calls office 0. Settled::to is the number of calls that are left, or 0 if the timer is periodic.
   void on(const regions::Settled& m, Context& cx) {
+    check_upgraded();
     call(ref<OfficeWith>(0), 100 + m.from(), m.cents(), cx);
     if (m.to() == 1) --timers;
     if (m.to() > 1) cx.after<regions::Settled>(10ms, m.from(), m.to() - 1, m.cents(), false);
@@ -186,6 +220,7 @@ struct OfficeWith {
     query.reply<regions::Total>(digests.empty() ? 0 : digests.back(), 0U, digests.size(), 0U);
   }
   void on(const regions::Credit& m, Context& cx) {
+    check_upgraded();
     tally.add(cx, m.to());
     if (m.from() < 100) tally.cover("tallies_in_linked_calls");
     if (before_credit) before_credit(m, cx);
@@ -197,10 +232,12 @@ struct OfficeWith {
     cx.answer<regions::Credited>(m.to());
   }
   void on(const regions::Deposit& m, Context& cx) {
+    check_upgraded();
     cents += m.cents();
     tally.add(cx, m.cents());
   }
   void answered(const regions::Credit& m, const regions::Credited& answer, Context& cx) {
+    check_upgraded();
     if (open_calls.erase(m.to()) == 0 || answer.balance() != m.to() || cx.principal() != anonymous) ++wrong_outcomes;
     ++answers;
   }
@@ -379,11 +416,12 @@ struct Setup {
   bool has_transactions = false;
   bool has_websockets = false;  ///< The customers use them.
   std::uint32_t rate_limit = 0;
-  bool repeats_connection_ids = false;           ///< Plants a bug: the IDs depend only on the data directory.
-  bool has_signed_tokens = false;                ///< The nodes accept those of token_issuer().
-  bool has_few_resources = false;                ///< One client can reach each limit of group 0 in a short time.
-  bool has_tight_budget = false;                 ///< A poll serves only a few connections, so that they take turns.
-  bool has_raft_thread = false;                  ///< Each member runs Raft on a thread without clients.
+  bool repeats_connection_ids = false;  ///< Plants a bug: the IDs depend only on the data directory.
+  bool has_signed_tokens = false;       ///< The nodes accept those of token_issuer().
+  bool has_few_resources = false;       ///< One client can reach each limit of group 0 in a short time.
+  bool has_tight_budget = false;        ///< A poll serves only a few connections, so that they take turns.
+  bool has_raft_thread = false;         ///< Each member runs Raft on a thread without clients.
+  bool has_many_shards = false;
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
@@ -578,7 +616,7 @@ class LinkedGroups {
   std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals,
                                      const std::set<std::uint64_t>& limited = {}) const {
     std::set<std::uint64_t> digests;
-    const bool is_upgraded = next_release != nullptr && newest_genesis(disk, "/node").value().release == 2;
+    const bool is_upgraded = next_release != nullptr && newest_genesis(disk, "/node").value().release != 1;
     const Application& current = is_upgraded ? *next_release : application();
     const auto directory =
         must(is_upgraded ? DataDirectory::open(disk, "/node", current) : DataDirectory::open(disk, "/node"));
@@ -599,10 +637,13 @@ class LinkedGroups {
       totals["lazily_loaded_actors"] +=
           is_lazy ? static_cast<std::int64_t>(lazy->execution().host(0).actor_count()) : 0;
     }
-    for (std::uint64_t key = 0; key != offices; ++key) {
+    std::vector<std::uint64_t> keys = is_upgraded ? kiosks() : std::vector<std::uint64_t>();
+    for (std::uint64_t key = 0; key != offices; ++key) keys.push_back(key);
+    for (const std::uint64_t key : keys) {
       const Actor* const office = replayer->execution().host(0).find(ref<Office>(key).address());
       if (office == nullptr) continue;
       const StateView state(*directory.descriptor_of(office->type->id), office->arena->image());
+      if (is_upgraded) ++totals[state["upgrades"].as<int>() == 1 ? "upgraded_offices" : "wrong_upgrades"];
       for (const char* field : {"cents", "calls", "credited", "answers", "refunds", "full_links", "skips",
                                 "repeated_calls", "wrong_outcomes"})
         totals[field] += state[field].as<std::int64_t>();
@@ -634,8 +675,8 @@ class LinkedGroups {
     return builder_.encode<regions::Transfer>(group * offices + office, how, random_(), cents);
   }
 
-  void send_transfer(std::size_t group, const char* how) {
-    const std::uint64_t office = below(offices);
+  void send_transfer(std::size_t group, const char* how) { send_transfer(group, below(offices), how); }
+  void send_transfer(std::size_t group, std::uint64_t office, const char* how) {
     const std::span<const std::byte> transfer = new_transfer(group, office, how);
     const auto request = customers_[group].send(wire::FrameKind::request, ref<Office>(office).address(),
                                                 message_id<regions::Transfer>, transfer);
@@ -672,6 +713,7 @@ class LinkedGroups {
       config.genesis.max_sessions = 128;
       config.genesis.reply_bytes = 1U << 20U;
     }
+    if (setup_.has_many_shards) config.genesis.shards = many_shards;
     if (setup_.has_tight_budget) config.poll_budget_bytes = 1;
     if (setup_.has_raft_thread) {
       config.perimeters = std::max(config.perimeters, 2U);
@@ -721,6 +763,7 @@ class LinkedGroups {
       const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
       ClusterOracle& oracle = groups[group].oracle();
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
+      if (totals["wrong_upgrades"] != 0) oracle.report_violation(invariant::upgraded_runs_once, text_of(totals));
       if (totals["wrong_tallies"] != 0) oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
       if (results[group].has_gone_back && !may_have_undone(group))
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");

@@ -36,6 +36,7 @@ inline constexpr std::string_view backup_restores = "every range of the backup r
 inline constexpr std::string_view backup_keeps = "the backup keeps the history of its retention period";
 inline constexpr std::string_view backup_names_cause = "a backup stops only with an error that names the real cause";
 inline constexpr std::string_view calls_run_once = "each call between groups runs once, in order, and has one outcome";
+inline constexpr std::string_view upgraded_runs_once = "each actor runs upgraded() once, before any other handler";
 inline constexpr std::string_view losses_are_known = "a node that has lost acknowledged batches knows that";
 inline constexpr std::string_view sessions_end = "the session of a dead client ends";
 inline constexpr std::string_view live_queries_follow =

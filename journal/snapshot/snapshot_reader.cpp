@@ -281,13 +281,13 @@ Result<void> SnapshotReader::read_part(const SnapshotArena& arena, std::uint64_t
 }
 
 /// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read. The read-ahead
-/// doubles while the reads are sequential, so a lone image costs little more than its size.
+/// doubles while the reads are sequential or skip less than a block, so a lone image costs little more than its size.
 Result<std::span<const std::byte>> SnapshotReader::view(std::uint64_t offset, std::size_t bytes) {
   LOCKSTEP_ASSERT(bytes <= disk_block_bytes && offset <= header_.total_bytes - bytes,
                   "view() must read at most 4096 bytes, all inside the snapshot file");
   if (bytes == 0) return std::span<const std::byte>();
   if (offset < buffered_offset_ || offset + bytes > buffered_offset_ + buffered_.size()) {
-    const bool is_sequential = offset - buffered_offset_ <= buffered_.size();
+    const bool is_sequential = offset - buffered_offset_ <= buffered_.size() + disk_block_bytes;
     const std::uint64_t read_ahead = is_sequential ? 2 * buffered_.size() : 0;
     buffered_ = {};
     buffered_offset_ = offset / read_alignment_ * read_alignment_;

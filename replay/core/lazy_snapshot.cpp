@@ -63,8 +63,12 @@ void LazySnapshot::load_type(std::uint32_t actor_type) {
 }
 
 void LazySnapshot::load_due(std::int64_t now_ns) {
+  std::vector<std::size_t> due_entries;
   for (; !by_deadline_.empty() && by_deadline_.back().deadline_ns <= now_ns; by_deadline_.pop_back())
-    load_entry(by_deadline_.back().arena);
+    due_entries.push_back(by_deadline_.back().arena);
+
+  std::ranges::sort(due_entries);  // The order of the file.
+  for (const std::size_t entry : due_entries) load_entry(entry);
 }
 
 void LazySnapshot::load_awaiting(std::uint64_t session) {

@@ -32,6 +32,8 @@ class LazySnapshot final : private ActorLoader {
   /// Returns the error that has halted the executors, if any.
   [[nodiscard]] const Result<void>& status() const { return status_; }
   [[nodiscard]] Result<void> load_all();
+  /// Loads the actors that have a timer due at this time. A failure goes to status().
+  void load_due(std::int64_t now_ns) override;
 
   /// Visits the actors that have not been loaded.
   void for_each_stored(const std::function<void(const ActorSummary&)>& visit);
@@ -52,7 +54,6 @@ class LazySnapshot final : private ActorLoader {
   void load(const Address& actor) override;
   void load_arena(std::uint32_t shard, std::uint32_t index) override;
   void load_type(std::uint32_t actor_type) override;
-  void load_due(std::int64_t now_ns) override;
   void load_awaiting(std::uint64_t session) override;
   [[nodiscard]] bool has_failed() const override { return !status_; }
 

@@ -246,6 +246,7 @@ Result<void> Replayer::run_to(const Position& target) {
   if (target.batch <= position_.completed_batch())
     return fail(ErrorCode::incomplete, fmt::format("{}: cannot replay to {}: the earliest available state is at {}",
                                                    directory_.path(), target.text(), position_.text()));
+  if (lazy_) lazy_->load_due(target.time_ns);  // One pass over the snapshot costs less than one for each batch.
   LOCKSTEP_TRY(run_through(target.completed_batch()));
   return target.ends_batch ? Result<void>{} : run_inside_batch(target);
 }

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: bench/large/tatp-1 bench/large/tatp-2 bench/large/tatp_client
+# builds: bench/large/tatp-1 bench/large/tatp-2 bench/large/tatp_client bench/large/fleet-1 bench/large/fleet-2
 """Measures what debugging, restarting and upgrading cost on one node with millions of actors. The application is TATP, with
-an actor for each subscriber. Every reply is compared with a model. Times are CPU times, and the goals are for the default sizes."""
+an actor for each subscriber. Every reply is compared with a model. The workload `timers` has a fleet of devices instead. Times are CPU times, and the goals are for the default sizes."""
 
 import collections
 import datetime
@@ -19,7 +19,7 @@ from pathlib import Path
 import node
 from goals import Run
 from servers import fatal
-from support import journal_records, run_json
+from support import journal_records, run_json, send_request
 from usage import counters, cpu_ms_between, sampled, usage_of
 
 SUBSCRIBERS = 2_000_000
@@ -27,6 +27,8 @@ UPGRADED_SUBSCRIBERS = 900_000
 UPGRADE_RATE = 5000
 SHORT_MIX = 20_000  # A fifth of these transactions are journaled.
 REPLAYED_RECORDS = 1000
+DEVICES = 1_000_000
+FIRED_SHARE = 85 / 300  # Of the devices' timers, between the snapshot and the end of the journal.
 
 node.timeout_s = 3600
 os.environ.setdefault("LOCKSTEP_TIMEOUT_MS", "600000")
@@ -95,6 +97,15 @@ def medians(run, measure, *arguments):
     return map(statistics.median, zip(*(measure(*arguments) for _ in range(run.options.rounds))))
 
 
+def command_cost(expected, *command):
+    """Returns the CPU time in ms and the peak memory in MB of a command whose output must match `expected`."""
+    with node.Process(*command) as child:
+        _, status, used = os.wait4(child.process.pid, 0)
+        if status != 0 or not re.search(expected, child.output()):
+            fatal(f"{' '.join(command)} does not show {expected}:\n{child.output()}{child.log_text()}")
+    return 1000 * (used.ru_utime + used.ru_stime), used.ru_maxrss * 1024 / 1e6
+
+
 def size(run, _work):
     """The size of the state after loading."""
     tatp = Tatp(run)
@@ -110,16 +121,11 @@ def commands(run, _work):
     (record,) = journal_records(tatp.program, tatp.data, later, "--type", "UpdateLocation", "--limit", "1")
     seq, update = str(record["seq"]), record["body"]
     field = f"tatp.Subscriber/{int(update['number'])}.vlr_location"
-
-    def measure(name, arguments):
-        with node.Process(tatp.program, *name.split(), *arguments, "--data", tatp.data) as command:
-            _, status, used = os.wait4(command.process.pid, 0)
-            if status != 0 or not re.search(rf"vlr_location.*(=|->) {update['vlr_location']}\b", command.output()):
-                fatal(f"{name} does not show the result of {update}:\n{command.output()}{command.log_text()}")
-        return 1000 * (used.ru_utime + used.ru_stime), used.ru_maxrss * 1024 / 1e6
+    expected = rf"vlr_location.*(=|->) {update['vlr_location']}\b"
 
     for name, arguments in ("state show", [field, "--at", seq]), ("replay trace", [seq]):
-        cpu_ms, peak_mb = medians(run, measure, name, arguments)
+        command = tatp.program, *name.split(), *arguments, "--data", tatp.data
+        cpu_ms, peak_mb = medians(run, command_cost, expected, *command)
         run.compare(f"{name}: CPU time", " ms", cpu_ms, "limit", 3000, at_most=1)
         run.compare(f"{name}: peak memory", " MB", peak_mb, "limit", 400, at_most=1)
 
@@ -210,13 +216,66 @@ def upgrade(run, work):
     run.compare("upgrade: load outside the pause", "/s", rate, "offered", UPGRADE_RATE, at_least=0.95)
 
 
+def load_fleet(program, data, devices, period_s):
+    """Creates the devices, takes a snapshot, lets some timers fire, sends one request and kills the node. Returns the
+    size of the state and the path of the snapshot."""
+    with node.Node(program, data) as server:
+        fields = {"first": 0, "count": devices, "period_ms": round(1000 * period_s)}
+        send_request(server, "fleet.Installer/0", "fleet.Install", fields)
+        server.wait("the devices exist", lambda: server.metrics()['lockstep_actors{type="fleet.Device"}'] == devices)
+        snapshot = node.run(program, "snapshot", "take", "--admin", server.addresses["admin"]).strip()
+        time.sleep(FIRED_SHARE * period_s)
+        send_request(server, "fleet.Device/7", "fleet.Report", {"value": 42})
+        return server.metrics()["lockstep_state_bytes"], snapshot
+
+
+def measure_fleet(run, work, period_s):
+    """Returns the figures of one fleet, by their names and units."""
+    devices = run.options.subscribers or DEVICES
+    first, second = (str(Path(run.options.build, f"bench/large/fleet-{release}").resolve()) for release in (1, 2))
+    shutil.rmtree(data := f"{work}/data", ignore_errors=True)
+    progress(f"loading {devices:,} devices {'with' if period_s else 'without'} timers")
+    state_bytes, snapshot = load_fleet(first, data, devices, period_s)
+    figures = {("state", " MB"): state_bytes / 1e6}
+
+    show = first, "state", "show", "fleet.Device/7", "--data", data
+    cpu_ms, peak_mb = medians(run, command_cost, r"value.* 42\b", *show)
+    figures |= {("state show: CPU time", " ms"): cpu_ms, ("state show: peak memory", " MB"): peak_mb}
+    batches, median_ms, longest_ms = map(float, node.run(second, "time-upgraded", snapshot).split())
+    progress(f"upgraded() took {batches:,.0f} batches, with a median of {median_ms:.2f} ms")
+
+    os.makedirs(releases := f"{work}/releases", mode=0o700, exist_ok=True)
+    shutil.copy(second, releases)
+    with node.Node(first, data, "--releases", releases) as server:
+        figures["restart: CPU time", " ms"] = usage_of(server).cpu_ms
+        progress("upgrading")
+        with sampled(server) as samples:
+            node.run(first, "upgrade", "2", "--admin", server.addresses["admin"], "--max-pause", "600")
+            start, end = logged_pause(server)
+        figures["upgrade: CPU time in the pause", " ms"] = cpu_ms_between(samples, start, end)
+        server.wait("no actor waits for upgraded()", lambda: server.metrics()["lockstep_actors_waiting"] == 0)
+    return figures, longest_ms
+
+
+def timers(run, work):
+    """A million devices that each have a periodic timer, against idle ones. The upgrade also runs upgraded()."""
+    idle, _ = measure_fleet(run, work, 0)
+    timed, longest_ms = measure_fleet(run, work, run.options.period)
+    for (name, unit), figure in timed.items():
+        run.compare(f"timers, {name}", unit, figure, "idle", max(idle[name, unit], 1))
+    run.compare("timers, longest batch of upgraded()", " us", 1000 * longest_ms, "limit", 10_000, at_most=1)
+
+
 def main(temporary):
     def add_options(parser):
         parser.add_argument(
             "--subscribers",
             type=int,
             metavar="N",
-            help=f"at least 100 (default: {SUBSCRIBERS}, and {UPGRADED_SUBSCRIBERS} for upgrade)",
+            help=f"at least 100 (default: {SUBSCRIBERS}; {UPGRADED_SUBSCRIBERS} for upgrade; {DEVICES} for timers)",
+        )
+        parser.add_argument(
+            "--period", type=float, default=300, metavar="SECONDS", help="of the devices' timers (default: 300)"
         )
         parser.add_argument(
             "--keep",
@@ -225,7 +284,7 @@ def main(temporary):
             help="keep the loaded data in DIR, or use the data that is there",
         )
 
-    run = Run("large", __doc__, [size, commands, console, restart, upgrade], add_options)
+    run = Run("large", __doc__, [size, commands, console, restart, upgrade, timers], add_options)
     if run.options.subscribers is not None and run.options.subscribers < 100:
         fatal("--subscribers must be at least 100")
     run.execute()

@@ -7,5 +7,10 @@ tatp_programs = [
   executable('tatp-2', 'tatp.cpp', tatp_messages, cpp_args: '-DTATP_RELEASE=2', kwargs: tatp_options),
   executable('tatp_client', 'tatp_client.cpp', tatp_messages, cpp_args: '-DTATP_RELEASE=1', kwargs: tatp_options),
 ]
+fleet_messages = custom_target('fleet_messages', input: 'fleet.fbs', kwargs: compile_schema)
+fleet_programs = [
+  executable('fleet-1', 'fleet.cpp', fleet_messages, cpp_args: '-DFLEET_RELEASE=1', kwargs: tatp_options),
+  executable('fleet-2', 'fleet.cpp', fleet_messages, cpp_args: '-DFLEET_RELEASE=2', kwargs: tatp_options),
+]
 test('large_benchmark', python, args: [pytest, files('../../tests/end_to_end/tools/large_benchmark_test.py')], env: pytest_env,
-  depends: tatp_programs, suite: 'end_to_end_rest', timeout: 900)
+  depends: [tatp_programs, fleet_programs], suite: 'end_to_end_rest', timeout: 900)

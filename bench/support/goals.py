@@ -46,20 +46,20 @@ class Run:
         return [samples[len(samples) // 2] for samples in by_case]
 
     def compare(self, workload, unit, measured, label, reference, *, at_least=None, at_most=None):
-        """Adds a row. The goal applies to measured / reference. `reference` is None if it was not measured."""
-        goal = f"at least {at_least}" if at_least else f"at most {at_most}"
+        """Adds a row. A goal applies to measured / reference. `reference` is None if it was not measured."""
+        goal = f"at least {at_least}" if at_least else f"at most {at_most}" if at_most else ""
         if reference is None:
             row = (workload, f"{measured:,.0f}{unit}", label, "", goal, "not compared")
         else:
             ratio = measured / reference
-            met = ratio >= at_least if at_least else ratio <= at_most
+            met = ratio >= at_least if at_least else not at_most or ratio <= at_most
             row = (
                 workload,
                 f"{measured:,.0f}{unit}",
                 f"{label}: {reference:,.0f}{unit}",
                 f"{ratio:.2f}",
                 goal,
-                "met" if met else "missed",
+                goal and ("met" if met else "missed"),
             )
         self._rows.append(row)
         print("    " + "; ".join(filter(None, row)), file=sys.stderr)

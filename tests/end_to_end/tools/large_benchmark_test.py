@@ -21,7 +21,14 @@ def benchmark(*options):
     }
     script = sys.executable, "-B", f"{root}/bench/large/bench_large.py", str(build)
     child = Process(
-        *script, "--out=results", "--subscribers=2100", "--rounds=1", "--keep=kept", *options, env=environment
+        *script,
+        "--out=results",
+        "--subscribers=2100",
+        "--rounds=1",
+        "--period=2",
+        "--keep=kept",
+        *options,
+        env=environment,
     )
     try:
         child.process.wait(timeout=600)
@@ -34,7 +41,7 @@ def benchmark(*options):
 def test_all_workloads_run_and_one_runs_again_on_the_kept_data():
     log, rows = benchmark()
     assert log.count("loading 2,100 subscribers") == 1
-    assert len(rows) == 11
+    assert len(rows) == 17
     assert rows["state for each subscriber"]["Result"] == "met"
 
     log, rows = benchmark("--only", "restart")

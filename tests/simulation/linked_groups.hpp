@@ -53,7 +53,7 @@ constexpr std::uint32_t many_shards = 128;
 inline const std::vector<std::uint64_t>& kiosks() {
   static const std::vector<std::uint64_t> keys = [] {
     std::vector<std::uint64_t> found;
-    for (std::uint64_t key = offices; found.size() != 500; ++key)
+    for (std::uint64_t key = offices; found.size() != 1000; ++key)
       if (shard_of(Address{name_id("office"), 0, key}, many_shards) == 0) found.push_back(key);
     return found;
   }();

@@ -84,7 +84,7 @@ class UpgradeIncidents {
     tried_.clear();
     linked_.has_load = true;
     REQUIRE(members_.at(leader).node().upgrades()->request({.attempt = 10 * release_ + attempt, .release = release_}));
-    const auto target = static_cast<Phase>(linked_.below(phase_count));
+    const Phase target = is_eager ? switching : static_cast<Phase>(linked_.below(phase_count));
     const auto has_reached = [&] { return target == switching ? has_switched() : phase_ == target; };
     await("the upgrade makes no progress", [&] { return has_reached() || has_ended(); });
     if (kills && has_reached()) kill_some(kill_counts[target]);

@@ -185,7 +185,7 @@ CASES = {
         actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}"),
     ),
     "duplicate_actor": (
-        "two actor types have the same name or name hash; rename one of them",
+        "two actor types have the same name, first name or name hash; rename one of them",
         f"""struct Bank {{ {NAME} {ACCEPTS} {HANDLER} }};
                             struct Vault {{ static constexpr auto name = «"bank"|"vault"»; {ACCEPTS} {HANDLER} }};
                             const Application& app = application<Bank, Vault>();""",

@@ -3,6 +3,7 @@
 
 #include <utility>
 
+#include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/observers.hpp"
 
 namespace lockstep {
@@ -11,7 +12,7 @@ namespace {
 /// Remembers the latest delivery that has made a timer pending. An actor that is created again reuses its timer IDs.
 class SetterWatch final : DeliveryObserver {
  public:
-  SetterWatch(Replayer& replayer, const InvocationRecord& firing) : replayer_(replayer), firing_(firing) {
+  SetterWatch(Replayer& replayer, const TimerName& timer) : replayer_(replayer), timer_(timer) {
     replayer_.execution().executor(0).observe_deliveries(this);
   }
   ~SetterWatch() { replayer_.execution().executor(0).observe_deliveries(nullptr); }
@@ -19,14 +20,14 @@ class SetterWatch final : DeliveryObserver {
   SetterWatch& operator=(const SetterWatch&) = delete;
 
   [[nodiscard]] bool is_pending() const {
-    const Actor* const actor = replayer_.execution().host(0).find(firing_.address);
-    return actor != nullptr && find_timer_slot(*actor, std::to_underlying(firing_.timer)) != nullptr;
+    const Actor* const actor = replayer_.execution().host(0).find(timer_.actor);
+    return actor != nullptr && find_timer_slot(*actor, std::to_underlying(timer_.id)) != nullptr;
   }
   [[nodiscard]] const std::optional<TimerOrigin>& origin() const { return origin_; }
 
  private:
   [[nodiscard]] bool may_set_timer(const Delivery& delivery) const {
-    return delivery.target == firing_.address || replayer_.application().has_transactions();
+    return delivery.target == timer_.actor || replayer_.application().has_transactions();
   }
 
   void begin_delivery(const ObservedDelivery& observed) override {
@@ -39,7 +40,7 @@ class SetterWatch final : DeliveryObserver {
   }
 
   Replayer& replayer_;
-  const InvocationRecord& firing_;
+  const TimerName& timer_;
   bool was_pending_ = false;
   std::optional<TimerOrigin> origin_;
 };
@@ -47,7 +48,7 @@ class SetterWatch final : DeliveryObserver {
 }  // namespace
 
 Result<std::optional<TimerOrigin>> find_timer_origin(const DataDirectory& directory, const Application& application,
-                                                     const InvocationRecord& firing, const Position& position,
+                                                     const TimerName& timer, const Position& position,
                                                      const std::function<void(std::uint64_t seq)>& on_progress) {
   for (std::uint64_t before = position.batch; before > directory.first().batch;) {
     const auto replayer =
@@ -55,7 +56,7 @@ Result<std::optional<TimerOrigin>> find_timer_origin(const DataDirectory& direct
     if (replayer->start().batch >= before) break;  // No earlier snapshot is usable.
     before = replayer->start().batch;
 
-    SetterWatch watch(*replayer, firing);
+    SetterWatch watch(*replayer, timer);
     if (watch.is_pending()) continue;
     LOCKSTEP_TRY(replayer->run_to(position));
     return watch.origin();

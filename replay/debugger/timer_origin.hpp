@@ -8,20 +8,30 @@
 #include <functional>
 #include <optional>
 
+#include "lockstep/detail/timers.hpp"
 #include "replay/core/replayer.hpp"
-#include "replay/debugger/invocation_record.hpp"
 
 namespace lockstep {
+
+struct TimerName {
+  Address actor;
+  TimerId id = TimerId::none;
+};
 
 struct TimerOrigin {
   InvocationId invocation;           ///< For a transaction, its first invocation.
   std::optional<std::uint64_t> seq;  ///< The request that led to it. Unset if a timer or an upgrade did.
 };
 
-/// `firing` describes an invocation of the timer's handler, which is at `position`. Returns nullopt if the timer was
-/// set before `directory.first()`.
+/// Returns true if the first state of `directory` is the result of an upgrade. A timer that is pending in that state is
+/// then also pending at the end of the previous release.
+[[nodiscard]] inline bool starts_at_upgrade(const DataDirectory& directory) {
+  return directory.release().start && directory.first().batch == directory.release().first_batch();
+}
+
+/// The timer must fire or be pending at `position`. Returns nullopt if it was set before `directory.first()`.
 [[nodiscard]] Result<std::optional<TimerOrigin>> find_timer_origin(
-    const DataDirectory& directory, const Application& application, const InvocationRecord& firing,
-    const Position& position, const std::function<void(std::uint64_t seq)>& on_progress);
+    const DataDirectory& directory, const Application& application, const TimerName& timer, const Position& position,
+    const std::function<void(std::uint64_t seq)>& on_progress);
 
 }  // namespace lockstep

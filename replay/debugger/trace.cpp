@@ -87,7 +87,7 @@ class TreeBuilder {
   bool close_trees(bool all = false) {
     const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
     for (auto tree = open_.begin(); tree != open_.end();) {
-      if (!all && !tree->is_truncated && (tree->pending != 0 || awaits_timer)) {
+      if (!all && !tree->is_truncated && !tree->is_runaway && (tree->pending != 0 || awaits_timer)) {
         ++tree;
         continue;
       }
@@ -142,6 +142,7 @@ class TreeBuilder {
     const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
     // A handler for the result of a call (answered() or failed()) is retried if it traps. Count that retry as pending.
     if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
+    tree.is_runaway |= record.trap == TrapKind::message_flood;
     places_[record.id] = {&tree, tree.invocations.size()};
     if (!is_nested) transaction_ns_ = std::max(free_ns_, record.time_ns) - record.offset_ns;
     const std::int64_t start_ns = transaction_ns_ + record.offset_ns;
@@ -268,8 +269,11 @@ Result<TraceSummary> trace_roots(const DataDirectory& directory, const Applicati
 Result<void> add_timer_origin(const DataDirectory& directory, const Application& application,
                               const TraceOptions& options, const Position& position, CausalTree& tree) {
   InvocationRecord& firing = tree.invocations.front().record;
-  const std::optional<TimerOrigin> origin =
-      LOCKSTEP_TRY(find_timer_origin(directory, application, firing, position, options.on_progress));
+  const TimerName timer{firing.address, firing.timer};
+  std::optional<TimerOrigin> origin =
+      LOCKSTEP_TRY(find_timer_origin(directory, application, timer, position, options.on_progress));
+  if (!origin && starts_at_upgrade(directory) && options.find_earlier_origin)
+    origin = options.find_earlier_origin(timer);
   if (origin) {
     firing.parent = origin->invocation;
     tree.setter_seq = origin->seq;
@@ -278,9 +282,11 @@ Result<void> add_timer_origin(const DataDirectory& directory, const Application&
   }
 
   const bool has_earlier_release = directory.release().start.has_value();
-  tree.setter_note =
-      fmt::format("set at or before seq {}, {}", directory.first().seq,
-                  has_earlier_release ? "where the replay of this release starts" : "which is the oldest kept state");
+  tree.setter_note = fmt::format("set at or before seq {}, {}", directory.first().seq,
+                                 has_earlier_release ? "where the replay of this release starts; an earlier release is "
+                                                       "searched only if the journal has it and --releases has its "
+                                                       "executable, of lockstep 0.6 or later"
+                                                     : "which is the oldest kept state");
   return {};
 }
 
@@ -446,6 +452,7 @@ std::string CausalTree::text(std::size_t max_changes) const {
   if (is_truncated)
     return result + fmt::format("only the first {} are shown; raise --max-invocations\n",
                                 pluralize(invocations.size(), "invocation"));
+  if (is_runaway) return result + "the cascade exceeded cascade_bytes, so its remaining messages were dropped\n";
   return pending == 0 ? result
                       : result + fmt::format("the journal ends with {} pending\n", pluralize(pending, "message"));
 }

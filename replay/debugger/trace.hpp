@@ -16,6 +16,7 @@
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/cpu_stopwatch.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "replay/debugger/timer_origin.hpp"
 
 namespace lockstep {
 
@@ -38,6 +39,7 @@ struct CausalTree {
   /// Number of messages and retries that are missing because the journal ended or the tree reached its size limit.
   std::uint64_t pending = 0;
   bool is_truncated = false;   ///< The tree reached TraceOptions::max_invocations.
+  bool is_runaway = false;     ///< The cascade exceeded Limits::cascade_bytes.
   std::int64_t origin_ns = 0;  ///< The timestamp of the first invocation in all trees of the trace.
   /// For the trace of one timer firing: the request that led to the setting of the timer, or else a note on what did.
   std::optional<std::uint64_t> setter_seq = {};
@@ -59,6 +61,8 @@ struct TraceOptions {
   std::uint64_t max_invocations = 10'000;  ///< Maximum handler calls traced per request or timer firing.
   bool ignore_mismatch = false;            ///< Continues after the replay has diverged from the recorded hashes.
   std::function<void(std::uint64_t seq)> on_progress = {};
+  /// Finds the origin of a timer that was pending when the traced release began. May be empty.
+  std::function<std::optional<TimerOrigin>(const TimerName&)> find_earlier_origin = {};
   /// If set, the trace continues this replay instead of loading a snapshot. The replay must be of the same directory,
   /// and be paused before the target's batch.
   Replayer* paused = nullptr;

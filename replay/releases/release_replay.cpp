@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <fstream>
 #include <nlohmann/json.hpp>
+#include <ranges>
 
 #include "base/child_process.hpp"
 #include "base/json_text.hpp"
@@ -321,6 +322,50 @@ Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& acces
   auto state = open_state(access, states.path() + "/" + snapshot_name(position.batch), "");
   if (state) read_current_images(states.path(), **state);
   return state;
+}
+
+std::optional<TimerOrigin> find_earlier_timer_origin(const DataDirectory& directory, const std::string& releases,
+                                                     const TimerName& timer) {
+  const auto scratch = TemporaryDirectory::create("lockstep-releases");
+  if (!scratch) return std::nullopt;
+  const std::string output = scratch->path() + "/origin.json";
+
+  for (const Release& release : std::views::reverse(directory.releases())) {
+    if (release.genesis.release >= directory.release().genesis.release) continue;
+    const auto executable = ReleaseExecutable::find(releases, release.genesis.executable_number());
+    if (!executable || !*executable) return std::nullopt;
+
+    std::vector<std::string> arguments{"replay",         "timer-origin", "--data",
+                                       directory.path(), "--part",       std::to_string(release.genesis.release),
+                                       "--part-states",  scratch->path()};
+    for (const std::uint64_t number : {std::uint64_t{timer.actor.type}, timer.actor.key, std::to_underlying(timer.id)})
+      arguments.push_back(std::to_string(number));
+    if (!timer.actor.string_key.empty())
+      arguments.push_back(fmt::format("--string-key={}", timer.actor.string_key.view()));
+    if ((*executable)->run(std::move(arguments), output).value_or(1) != 0) return std::nullopt;
+
+    const nlohmann::json found = parse_json_file(output);
+    if (!found.is_object()) return std::nullopt;
+    if (found.contains("is_earlier")) continue;
+    const auto invocation = InvocationId::parse(found.value("invocation", ""));
+    if (!invocation) return std::nullopt;
+    return TimerOrigin{*invocation,
+                       found.contains("seq") ? std::optional(found["seq"].get<std::uint64_t>()) : std::nullopt};
+  }
+  return std::nullopt;
+}
+
+Result<nlohmann::json> report_timer_origin(const Application& application, const ReleaseOptions& options,
+                                           const std::string& data, const TimerName& timer) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
+  const auto origin = LOCKSTEP_TRY(find_timer_origin(directory, application, timer, directory.last(), {}));
+
+  nlohmann::json report = nlohmann::json::object();
+  if (origin) report["invocation"] = origin->invocation.text();
+  if (origin && origin->seq) report["seq"] = *origin->seq;
+  if (!origin && starts_at_upgrade(directory)) report["is_earlier"] = true;
+  return report;
 }
 
 Result<void> save_first_state(const Application& application, const ReleaseOptions& options, const std::string& data) {

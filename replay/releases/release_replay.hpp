@@ -12,6 +12,7 @@
 #include "base/json_text.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/debugger/state_source.hpp"
+#include "replay/debugger/timer_origin.hpp"
 
 namespace lockstep {
 
@@ -63,6 +64,14 @@ struct ReleaseResult {
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& access,
                                                                       const std::string& releases,
                                                                       const std::string& data, const std::string& at);
+
+/// Finds the origin of a timer that was pending when the release of `directory` began. Runs the executables of the
+/// earlier releases, newest first. Returns nullopt if an executable or a part of the journal is missing.
+[[nodiscard]] std::optional<TimerOrigin> find_earlier_timer_origin(const DataDirectory& directory,
+                                                                   const std::string& releases, const TimerName& timer);
+/// Does the work of such an executable, for the internal command `replay timer-origin`. Returns its output.
+[[nodiscard]] Result<nlohmann::json> report_timer_origin(const Application& application, const ReleaseOptions& options,
+                                                         const std::string& data, const TimerName& timer);
 
 // These functions save a state of the release `options.part` as a snapshot in `options.states`. The internal command
 // `replay boundary` calls them, so that one release's executable can pass its state to the next.

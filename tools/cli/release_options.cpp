@@ -59,4 +59,28 @@ void add_replay_boundary(cli::Command replay, const Application& application) {
   add_release_options(command, *own);
 }
 
+void add_replay_timer_origin(cli::Command replay, const Application& application) {
+  struct Options : ReleaseOptions {
+    std::string data;
+    Address actor;
+    std::uint64_t timer = 0;
+  };
+  auto own = std::make_shared<Options>();
+  cli::Command command =
+      replay.hidden().add("timer-origin", "Find what set a timer that a release left pending", [own, &application] {
+        const auto found = report_timer_origin(application, *own, own->data, {own->actor, TimerId{own->timer}});
+        if (!found) return report(found.error());
+        print_json_line(*found);
+        return ExitCode::success;
+      });
+  command.integer("TYPE", &own->actor.type, "The ID of the actor's type", 0, UINT32_MAX).required();
+  command.integer("KEY", &own->actor.key, "The actor's key, or its hash").required();
+  command.integer("TIMER", &own->timer, "The timer's ID").required();
+  command.text(
+      "--string-key", [own](const std::string& key) { own->actor.string_key = StringKey::of(key); },
+      "The actor's string key");
+  command.text("--data", &own->data, "Data directory").required();
+  add_release_options(command, *own);
+}
+
 }  // namespace lockstep

@@ -18,5 +18,7 @@ void add_release_options(cli::Command command, ReleaseOptions& options);
 
 /// Adds the internal command `replay boundary`, which saves the state at the start or end of one release.
 void add_replay_boundary(cli::Command replay, const Application& application);
+/// Adds the internal command `replay timer-origin`, which a trace runs in the executable of an earlier release.
+void add_replay_timer_origin(cli::Command replay, const Application& application);
 
 }  // namespace lockstep

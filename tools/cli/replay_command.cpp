@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -10,6 +11,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <deque>
+#include <filesystem>
 #include <fstream>
 #include <iostream>
 #include <memory>
@@ -229,6 +231,9 @@ struct TraceCommand {
     const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
     Progress progress("replaying", "messages", directory.last().seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+    options.find_earlier_origin = [&](const TimerName& timer) {
+      return find_earlier_timer_origin(directory, releases.releases, timer);
+    };
     std::deque<DataDirectory> others;
     for (const std::string& group : groups) {
       const std::size_t equals = group.find('=');
@@ -275,6 +280,11 @@ struct TraceCommand {
     };
     const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(perfetto.c_str(), "we"), std::fclose);
     if (file == nullptr) return write_error();
+    // A file that has existed keeps its mode, which may let others read the messages.
+    std::error_code error;
+    if (std::filesystem::is_regular_file(perfetto, error) && ::fchmod(::fileno(file.get()), 0600) != 0)
+      return write_error();
+
     JsonStream stream(file.get(), "traceEvents");
     PerfettoEvents events([&](const nlohmann::json& event) { stream.add(event); });
     auto summary = run_trace([&](const CausalTree& tree) { events.add(tree); });
@@ -1170,6 +1180,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_bisect(group, application);
   add_replay_gdb(group, application);
   add_replay_boundary(group, application);
+  add_replay_timer_origin(group, application);
 }
 
 void add_paused_replay(cli::Command parent, const Application& application) {

@@ -224,6 +224,23 @@ def test_a_failed_timer_is_reported_traced_and_retried():
     assert run_json(program, "replay", "verify", "--data", "data")["verdict"] == "equal"
 
 
+def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
+    second, third, fourth = install(2), install(3), install(4)
+    with serve(second, "data") as node:
+        run(*deposit_command(second, node, "shop.Wallet/1", -1))
+        node.stop()
+    (jam,) = journal_records(lockstep, "data", "--type", "Deposit")
+    for program in third, fourth:
+        run(program, "upgrade", "--data", "data")
+        with serve(program, "data") as node:
+            command = re.search("the audit is jammed; to see it, run: (.*)", node.wait_log("to see it")).group(1)
+            node.stop()
+
+    assert "--releases has its executable" in run(*shlex.split(command))
+    trace = run(*shlex.split(command), *installed)
+    assert re.search(rf"set by \S+ for seq {jam['seq']}\b", trace), trace
+
+
 def test_a_failed_upgraded_is_reported_and_retried():
     first, second = install(1), install(2)
     with serve(first, "data") as node:

@@ -178,7 +178,7 @@ void report_dropped_lines() {
 }
 
 Result<Descriptor> open_log_file(const std::string& path) {
-  Descriptor file(::open(path.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_NONBLOCK | O_NOCTTY | O_CLOEXEC, 0640));
+  Descriptor file(::open(path.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_NONBLOCK | O_NOCTTY | O_CLOEXEC, 0600));
   if (!file.is_open()) return system_failure("open the log file", path, errno);
   return file;
 }

@@ -58,7 +58,7 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
 
 /// Opens and exclusively locks the file. Returns its descriptor and size.
 Result<std::pair<Descriptor, std::uint64_t>> open_file(const std::string& path) {
-  Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0640));
+  Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
   if (!file.is_open()) return system_failure("open", path, errno);
   if (::flock(file.get(), LOCK_EX | LOCK_NB) != 0) return system_failure("lock", path, errno);
   struct stat status{};

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <cstdint>
@@ -109,6 +110,13 @@ void add_commands(cli::Command root, const Application* application, const Progr
     root.section("Commands of this application").add(own.name, own.description);
 }
 
+/// Any other command, and each process that it starts, creates files that only their owner can read. A copy or an
+/// export of application data is thus never more readable than the data directory.
+bool keeps_umask(std::string_view command) {
+  constexpr std::string_view commands[] = {"serve", "dev", "new", "manifest", "credentials", "bench"};
+  return std::ranges::count(commands, command) != 0;
+}
+
 int parse_and_run(const Application* application, const Program& program, int argc, char** argv) {
   if (argc > 1 && std::string_view(argv[1]) == "--version") {
     print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
@@ -128,6 +136,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
   }
   if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
+  if (!keeps_umask(command)) ::umask(077);
   HandlerEnvironment::prepare_process();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");

@@ -50,7 +50,7 @@ Result<void> start_dev_process(DevProcess& child, std::vector<std::string> argum
   arguments.insert(arguments.begin(), program_invocation_name);
   arguments.push_back("--ready-file=" + child.path + ".json");
   child.log_start = std::max<std::streamoff>(std::ifstream(log_path, std::ios::ate).tellg(), 0);
-  const Descriptor log_file(::open(log_path.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0666));
+  const Descriptor log_file(::open(log_path.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
   if (!log_file.is_open()) return system_failure("open", log_path, errno);
   // In its own process group, the child does not receive Ctrl-C, so that stop() decides the order.
   child.process = LOCKSTEP_TRY(

@@ -129,6 +129,83 @@ TEST_CASE("a cascade that grows without end is stopped, and other cascades compl
   }
 }
 
+/// Answers each Pass with `a` more, or with one once `hops` has reached 0. Sends them as calls if `b` is 1.
+struct Echo {
+  static constexpr auto name = "echo";
+  using Accepts = lockstep::Accepts<Pass>;
+  using Sends = lockstep::Sends<Pass>;
+  using Calls = lockstep::Calls<Call<Pass, Count>>;
+
+  std::int64_t handled = 0;
+  std::int64_t open_calls = 0;
+
+  void on(const Pass& m, Context& cx) {
+    ++handled;
+    const auto peer = ref<Echo>(cx.self().key ^ 1U);
+    const std::uint32_t hops = std::max(m.hops(), 1U) - 1;
+    for (std::uint64_t i = 0; i < (m.hops() != 0 ? m.a() : 1); ++i) {
+      if (m.b() == 0) {
+        cx.send<Pass>(peer, hops, m.a(), m.b());
+      } else {
+        cx.call<Pass>(peer, hops, m.a(), m.b());
+        ++open_calls;
+      }
+    }
+    if (m.b() != 0 && !cx.is_from_client()) cx.answer<Count>(0);
+  }
+  void answered(const Pass&, const Count&, Context&) { --open_calls; }
+  void failed(const Pass&, TrapKind, Context&) { --open_calls; }
+};
+
+TEST_CASE("a cascade ends at once at its limit, also if it has stopped growing, and each call gets its outcome") {
+  for (const std::uint32_t generations : {6U, UINT32_MAX}) {
+    for (const std::uint64_t uses_calls : {0U, 1U}) {
+      CAPTURE(generations);
+      CAPTURE(uses_calls);
+      TestKit<Echo> kit({.limits = {.shards = 4, .cascade_bytes = 128 << 10, .shard_send_bytes = 4096}});
+      kit.act_as(7);
+      kit.send<Pass>(ref<Echo>(0), generations, 2U, uses_calls);
+
+      const auto sum = [&](const char* field) {
+        return kit.state(ref<Echo>(0))[field].as<std::int64_t>() + kit.state(ref<Echo>(1))[field].as<std::int64_t>();
+      };
+      CHECK(sum("handled") < 1500);
+      CHECK(sum("open_calls") == 0);
+      REQUIRE_FALSE(kit.traps().empty());
+      CHECK(std::string(trap_line(kit.traps()[0]).text()).contains("the request at seq 2 of principal 7 started"));
+      if (uses_calls != 0) continue;
+      CHECK(kit.traps().size() <= 2);
+      kit.expect_incomplete(TrapKind::message_flood);
+    }
+  }
+}
+
+/// Answers each answer with two more calls.
+struct Caller {
+  static constexpr auto name = "caller";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Pass>;
+  using Calls = lockstep::Calls<Call<Pass, Count>>;
+
+  void call_twice(Context& cx) const {
+    for (int i = 0; i < 2; ++i) cx.call<Pass>(ref<Caller>(1), 0U, 0U, 0U);
+  }
+  void on(const Do&, Context& cx) const { call_twice(cx); }
+  void on(const Pass&, Context& cx) const { cx.answer<Count>(0); }
+  void answered(const Pass&, const Count&, Context& cx) const { call_twice(cx); }
+  void failed(const Pass&, TrapKind, Context& cx) const { call_twice(cx); }
+};
+
+TEST_CASE("a cascade that grows through its outcomes does not start again") {
+  TestKit<Caller> kit({.limits = {.shards = 4, .cascade_bytes = 32 << 10, .shard_send_bytes = 4096}});
+  kit.send<Do>(ref<Caller>(0), 0U, 0U, 0U, "");
+  const std::size_t traps = kit.traps().size();
+  CHECK(traps != 0);
+  kit.advance(50ms);
+  CHECK(kit.traps().size() == traps);
+  CHECK_THROWS_AS(kit.expect_no_stuck_calls(), TestFailure);
+}
+
 TEST_CASE("TestKit delivers the messages that exceed max_rounds, and reports a chain that never ends") {
   TestKit<Relay> kit({.limits = {.shards = 1, .max_rounds = 1}});
   const auto forward = [&](std::uint32_t hops) {

@@ -18,7 +18,7 @@ struct Limits {
   std::uint32_t handler_effects = 1024;     ///< Number of replies, sends and timers from one handler.
   std::uint32_t handler_effect_bytes = 0;   ///< Total size of one handler's replies and sends, including headers.
   std::uint32_t handler_write_bytes = 0;    ///< Size of one handler's undo log; a multiple of 16.
-  std::uint64_t cascade_bytes = 0;          ///< Total size of the undelivered messages caused by one request or timer.
+  std::uint64_t cascade_bytes = 0;          ///< Total size of the messages that one request or timer causes in a batch.
 
   std::uint64_t shard_send_bytes = 2U << 20U;       ///< Bytes a shard may send before it pauses to let receivers run.
   std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Total size of the actors of one shard.

@@ -33,7 +33,7 @@ enum class TrapKind : std::uint8_t {
   query_crashed = 17,     ///< The query handler raised a fatal signal or called exit().
   query_timeout = 18,     ///< The query handler exceeded its time limit.
   query_suspended = 19,   ///< The node rejected the query, because its handler has crashed or timed out too often.
-  message_flood = 20,     ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
+  message_flood = 20,     ///< The messages caused by one request or timer exceeded cascade_bytes.
   stream_full = 21,       ///< A HeldStream is full, or one event is larger than its stream.
   held_events = 22,       ///< The actor called stop() while a HeldStream was not empty.
   null_pointer = 23,      ///< The handler dereferenced a null pointer, such as an absent field of a message.
@@ -123,6 +123,9 @@ struct TrapReport {
   std::uint32_t shard = 0;
   std::uint32_t ordinal = 0;
   bool has_client = true;  ///< False if a timer or an upgrade led to the call. `seq` then names an unrelated record.
+  Principal principal = anonymous;
+  const char* sender_actor = nullptr;  ///< The type of the actor that sent the message, or null for a client.
+  Address sender_address = {};
 };
 
 /// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.

@@ -46,7 +46,7 @@ constexpr LimitField all_limit_fields[] = {
                                               "Size of one handler's undo log. 0 selects a size automatically."),
     limit_field<&Limits::cascade_bytes>(
         "cascade_bytes", 4096, 1ULL << 36U,
-        "Maximum bytes of undelivered messages caused by one request or timer. 0 selects a size automatically."),
+        "Maximum bytes of the messages that one request or timer causes in a batch. 0 selects a size automatically."),
     limit_field<&Limits::shard_send_bytes>(
         "shard_send_bytes", 1, 1U << 30U,
         "Bytes of actor messages that a shard sends before it waits for the receivers."),

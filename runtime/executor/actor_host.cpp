@@ -159,6 +159,11 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
   const bool is_outcome = path != Path::request && delivery.is_outcome();
   if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
+  const bool is_runaway = path == Path::general && delivery.is_runaway;
+  if (is_runaway && !is_outcome) {
+    detail::note_trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
+    return TrapKind::message_flood;
+  }
   // An executor with stored actors takes the general path.
   std::uint32_t index = path == Path::general ? find_arena(shard, delivery.target) : shard.memory.find(delivery.target);
   if (index == ShardMemory::none) [[unlikely]] {
@@ -182,7 +187,7 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
     const TrapLanding landing(landing_);
     call_handler<path, Visit::delivered>(first_, context_, delivery, dispatch);
     const bool needs_checks =
-        stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway));
+        stage_.has_stop_or_tracked_fields() || (path != Path::request && context_.owes_answer_) || is_runaway;
     if (needs_checks) [[unlikely]]
       prepare_commit(delivery);
   });
@@ -354,21 +359,16 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (detail::pending_trap() != TrapKind::none) return;
   if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
   if (stage_.has_stopped()) check_stop(first_.actor, delivery);
-  if (delivery.is_runaway) check_runaway(delivery);
-  if (!first_.actor.type->indexes.empty()) derived_.update_indexes(first_.actor);
+  if (delivery.is_runaway) check_runaway();
+  if (first_.actor.type->has_tracked_fields) derived_.update_tracked_fields(first_.actor);
 }
 
-/// Once the messages caused by one request exceed cascade_bytes, stops them from multiplying: a handler or transaction
-/// may send at most one message, plus its answer if it is handling a call.
-[[gnu::noinline]] void ActorHost::check_runaway(const Delivery& delivery) {
-  std::uint32_t sends = 0;
-  const auto count = [&](std::span<const std::byte> effects) {
-    for (const EffectHeader& effect : Effects{effects}) sends += effect.kind == EffectKind::send ? 1 : 0;
-  };
-  count(stage_.staged());
-  for (const Participant* const each : participants_.all()) count(each->sends);
-  if (sends > (delivery.role == MessageRole::call ? 2U : 1U))
-    detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
+/// Fails an answered() or failed() of a runaway cascade if it has sent a message, which would be dropped. The call is
+/// then stuck.
+[[gnu::noinline]] void ActorHost::check_runaway() {
+  bool has_sent = stage_.has_participant_sends();
+  for (const EffectHeader& effect : Effects{stage_.staged()}) has_sent = has_sent || effect.kind == EffectKind::send;
+  if (has_sent) detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
 }
 
 /// Finishes a handler whose own actor has just committed.
@@ -406,6 +406,8 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
     source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
     source.invocation = monitor_.current().id;
+    source.principal = delivery.principal;
+    source.sender = delivery.sender;
     source.has_client = !delivery.requester.is_none() || delivery.request == 0;
     // The first handler may have replaced the trap of an invoked one.
     const Frame* const frame = trap == frame_trap_ ? failed_frame_ : nullptr;
@@ -467,7 +469,8 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
-/// was skipped because it crashes the node is not retried automatically, nor is a call in doubt.
+/// was skipped because it crashes the node is not retried automatically, nor is a call in doubt. Neither is an outcome
+/// of a runaway cascade, because each retry could start another.
 [[gnu::noinline]] void ActorHost::store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap) {
   const std::uint32_t index = find_arena(shard, outcome.target);
   if (has_failed_to_load()) return;
@@ -477,7 +480,7 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
     const std::uint16_t attempts = calls.count_failure(id, trap);
     derived_.stuck_handlers().put(StuckHandler::of_call(outcome.target, id, *calls.find(id)));
-    const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt;
+    const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt && trap != TrapKind::message_flood;
     const std::int64_t deadline_ns = is_retried ? outcome.stamp_ns + retry_delay_ns(attempts) : TimerSlot::never;
     calls.retry_at(id, deadline_ns);
     stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});

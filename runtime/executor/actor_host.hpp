@@ -228,7 +228,7 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] TrapKind admit_to_restricted(const Delivery& delivery);
   void fire_timer(const Delivery& timer);
   void prepare_commit(const Delivery& delivery);
-  void check_runaway(const Delivery& delivery);
+  void check_runaway();
   void finish_commit(const Delivery& delivery);
   void finish_timer(const Delivery& timer);
   void save_due_objects();

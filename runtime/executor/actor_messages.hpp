@@ -95,21 +95,20 @@ struct CascadeSize {
 
 /// Sent to every other executor thread to end a pass, which is one exchange of actor messages (see backlog.hpp).
 struct PassReport {
-  /// The request or timer whose resulting messages have the most queued bytes in any one shard.
-  CascadeSize largest;
-  /// Total queued bytes of the messages caused by the request or timer that was `largest` in the previous pass. merge()
-  /// adds up the bytes of all executors. The sum reveals a request or timer whose messages multiply without end.
+  CascadeSize largest;  ///< The cascade that has sent the most from any one shard. See CascadeLimiter.
+  /// All that the `largest` cascade of the previous pass has sent in this batch.
   std::uint64_t measured_bytes = 0;
-  bool sent = false;  ///< Some shard sent a message. Also true whenever `round_unfinished` is.
+  std::uint64_t sent_bytes = 0;  ///< Of all messages of this pass. Not 0 if `round_unfinished` is set.
   /// Some shard sent its messages in a different order than the journal records that caused them, so the receivers
   /// must not sort the messages by record. That would change the order in which one sender's messages arrive.
   bool out_of_order = false;
   bool round_unfinished = false;  ///< Backpressure delayed some work, so another pass is needed.
 
+  [[nodiscard]] bool has_sent() const { return sent_bytes != 0; }
   void merge(const PassReport& other) {
     largest = std::max(largest, other.largest);
     measured_bytes += other.measured_bytes;
-    sent |= other.sent;
+    sent_bytes += other.sent_bytes;
     out_of_order |= other.out_of_order;
     round_unfinished |= other.round_unfinished;
   }

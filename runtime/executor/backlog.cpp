@@ -13,10 +13,6 @@ namespace lockstep {
   return queues_.contains(shard);
 }
 
-[[gnu::noinline]] bool Backlog::has_run_away(const CascadeId& cascade) const {
-  return runaways_.contains(cascade);
-}
-
 [[gnu::noinline]] bool Backlog::may_send(std::uint32_t shard) const {
   return usage_[shard].pass != pass_ || usage_[shard].sent_bytes < limits_.shard_send_bytes;
 }
@@ -32,9 +28,6 @@ namespace lockstep {
   rank = {std::max(rank.seq, message.cause_seq), false, ++arrivals_};
   auto& round = is_first_pass_ ? queue.this_round : queue.next_round;
   round.emplace_hint(round.end(), rank, Message{{frame.begin(), frame.end()}, stamp_ns});
-  std::uint64_t& bytes = queue.cascade_bytes[cascade_of(message)];
-  bytes += frame.size();
-  report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(message)});
 }
 
 [[gnu::noinline]] std::optional<Backlog::Work> Backlog::take() {
@@ -43,7 +36,6 @@ namespace lockstep {
     const bool has_work = !queue.this_round.empty() || !queue.next_round.empty();
     if (has_work && may_send(shard)) return pop(queue);
     report_.round_unfinished |= !queue.this_round.empty();
-    if (queue.cascade_bytes.contains(measured_)) report_.measured_bytes += queue.cascade_bytes[measured_];
     next_shard_ = shard + 1;
   }
   return std::nullopt;
@@ -61,16 +53,11 @@ namespace lockstep {
     const Envelope& envelope = message->envelope();
     const auto last = queue.last_ranks.find({envelope.sender(), envelope.effect.target()});
     if (last->second == entry.key()) queue.last_ranks.erase(last);
-    const auto cascade = queue.cascade_bytes.find(cascade_of(envelope));
-    cascade->second -= message->frame.size();
-    if (cascade->second == 0) queue.cascade_bytes.erase(cascade);
   }
   return std::move(entry.mapped());
 }
 
 void Backlog::next_pass(const PassReport& all) {
-  if (all.measured_bytes > limits_.cascade_bytes) runaways_.insert(measured_);
-  measured_ = all.largest.cascade;
   is_first_pass_ = !all.round_unfinished;
   for (auto at = queues_.begin(); at != queues_.end();) {
     Queue& queue = at->second;
@@ -81,6 +68,7 @@ void Backlog::next_pass(const PassReport& all) {
   ++pass_;
   next_shard_ = 0;
   report_ = {};
+  cascades_.next_pass(all, report_);
 }
 
 }  // namespace lockstep

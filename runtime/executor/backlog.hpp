@@ -9,9 +9,7 @@
 /// its remaining timers, requests and messages wait here for another pass. Work caused by the oldest record runs first,
 /// except that messages from one actor to another keep their order.
 ///
-/// A *cascade* is the set of messages that one request or timer causes. Backpressure cannot bound a cascade that grows
-/// without end. In each pass, the executors therefore measure the cascade that was largest in the pass before. If that
-/// cascade's waiting messages exceed cascade_bytes, is_runaway() reports the cascade for the rest of the batch.
+/// Backpressure cannot bound a cascade that does not end. CascadeLimiter finds those.
 ///
 /// Results do not depend on the number of executors. No state outlives a batch. Executor thread only.
 
@@ -19,7 +17,6 @@
 #include <cstdint>
 #include <map>
 #include <optional>
-#include <set>
 #include <utility>
 #include <variant>
 #include <vector>
@@ -27,6 +24,7 @@
 #include "journal/format/batch.hpp"
 #include "lockstep/limits.hpp"
 #include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/cascade_limiter.hpp"
 #include "runtime/executor/timer_index.hpp"
 
 namespace lockstep {
@@ -44,26 +42,30 @@ class Backlog {
   explicit Backlog(const Limits& limits) : limits_(limits), usage_(limits.shards) {}
 
   /// Counts a message that `shard` sent, and pauses the shard if it has reached its send limit.
-  void note_sent(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes, bool is_failure) {
+  void note_sent(std::uint32_t shard, const Delivery& cause, std::size_t bytes, bool is_failure) {
+    report_.sent_bytes += bytes;
+    if (cascades_.is_measuring()) [[unlikely]]
+      cascades_.count(shard, {cause.cause_seq, cause.request}, bytes, report_);
+    // Failure reports do not count towards the send limit. The executor ends a runaway cascade by failing its messages.
+    // If those failures paused the shard, a part of the cascade would survive into the next batch and grow again.
+    charge(shard, cause.cause_seq, is_failure ? 0 : bytes);
+  }
+  /// Counts `bytes` towards the send limit of `shard`.
+  void charge(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes) {
     Usage& usage = usage_[shard];
     if (usage.pass != pass_) usage = {.pass = pass_};
-    // Failure reports do not count towards the limit. The executor stops a runaway flood of messages by failing their
-    // handlers. If those failures paused the shard, part of the flood would survive into the next batch and grow again.
-    if (!is_failure) usage.sent_bytes += bytes;
-    report_.sent = true;
+    usage.sent_bytes += bytes;
     report_.out_of_order |= cause_seq < std::exchange(usage.cause_seq, cause_seq);
     if (usage.sent_bytes >= limits_.shard_send_bytes) [[unlikely]]
       pause(shard);
   }
   /// Returns true if new work for `shard` must be added to the backlog instead of running now.
   [[nodiscard]] bool must_wait(std::uint32_t shard) const { return !queues_.empty() && is_paused(shard); }
-  [[nodiscard]] bool is_runaway(const Envelope& message) const {
-    return !runaways_.empty() && has_run_away(cascade_of(message));
-  }
+  [[nodiscard]] CascadeLimiter& cascades() { return cascades_; }
   [[nodiscard]] bool empty() const { return queues_.empty(); }
 
   /// Returns true if this pass began a round, and has neither sent nor queued anything. It then needs no next_pass().
-  [[nodiscard]] bool is_pass_unused() const { return is_first_pass_ && !report_.sent && queues_.empty(); }
+  [[nodiscard]] bool is_pass_unused() const { return is_first_pass_ && !report_.has_sent() && queues_.empty(); }
 
   /// Queues a due timer or a client request that must wait because its shard is paused (see must_wait()).
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
@@ -88,8 +90,7 @@ class Backlog {
     for (const auto& [shard, queue] : queues_)
       for (const auto& entry : queue.this_round) keep(std::get<Message>(entry.second).envelope());
     if (!queues_.empty()) queues_.clear();
-    if (!runaways_.empty()) runaways_.clear();
-    measured_ = {};
+    cascades_.end_batch();
   }
 
  private:
@@ -117,7 +118,6 @@ class Backlog {
     /// Sort key of the newest queued message for each (sender, target). The pair's next message gets a higher key, so
     /// that messages from one actor to another stay in order.
     std::map<std::pair<Address, Address>, Rank> last_ranks;
-    std::map<CascadeId, std::uint64_t> cascade_bytes;
     std::uint64_t advanced_pass = 0;  ///< The last pass (message exchange) that ran work from `this_round`.
     /// True if the previous pass ran nothing from `this_round`. Older work in `next_round` can normally run first.
     /// While this flag is set, `this_round` has priority instead, so that the round eventually ends.
@@ -126,7 +126,6 @@ class Backlog {
 
   void pause(std::uint32_t shard);
   [[nodiscard]] bool is_paused(std::uint32_t shard) const;
-  [[nodiscard]] bool has_run_away(const CascadeId& cascade) const;
   [[nodiscard]] bool may_send(std::uint32_t shard) const;
   [[nodiscard]] Work pop(Queue& queue) const;
 
@@ -139,8 +138,7 @@ class Backlog {
   bool is_first_pass_ = true;
   std::uint64_t arrivals_ = 0;
   PassReport report_;
-  CascadeId measured_;
-  std::set<CascadeId> runaways_;
+  CascadeLimiter cascades_{limits_.cascade_bytes};
 };
 
 }  // namespace lockstep

@@ -109,7 +109,7 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
   LOCKSTEP_ASSERT(!is_blocked_, "a single executor must have room for every actor message");
   // Pausing only the sender's shard would not slow the transactions that invoke it.
   if (const std::uint32_t first = shard_of(cause.target, shards_); first != shard.number)
-    backlog_.note_sent(first, cause.cause_seq, sends.size(), /*is_failure=*/false);
+    backlog_.charge(first, cause.cause_seq, sends.size());
 }
 
 [[gnu::noinline]] void EffectRouter::block(std::span<const std::byte> effects, const Delivery& cause, Shard& shard) {
@@ -235,7 +235,7 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
     std::byte* const trailer = space + offsetof(Envelope, effect) + effect_size;
     if (!key.empty()) std::memcpy(trailer, key.data(), key.size());
     if (!request.empty()) std::memcpy(trailer + key.size(), request.data(), padded_bytes(request.size()));
-    backlog_.note_sent(from, cause.cause_seq, bytes, effect.trap != TrapKind::none);
+    backlog_.note_sent(from, cause, bytes, effect.trap != TrapKind::none);
     if (!peers_.empty()) count_unpublished();
     return true;
   };
@@ -386,7 +386,7 @@ std::optional<PassReport> EffectRouter::finish_pass() {
     if (peer.passes_closed <= pass_) return std::nullopt;
     all.merge(peer.reports[pass_ % 2]);
   }
-  if (all.sent) sending_->sort(all.out_of_order);
+  if (all.has_sent()) sending_->sort(all.out_of_order);
   ++pass_;
   sending_ = &mailboxes_[pass_ % 2];
   return all;

@@ -195,6 +195,7 @@ class Executor {
   void accept_message(const Envelope& message, std::int64_t stamp_ns);
   template <Path path>
   void run_message(const Envelope& message, std::int64_t stamp_ns);
+  void end_runaway(const Envelope& message, Shard& shard, InvocationKind kind);
   [[nodiscard]] bool run_backlog();
   [[nodiscard]] bool close_pass();
   [[nodiscard]] bool await_peers();
@@ -237,6 +238,7 @@ class Executor {
   const std::byte* records_end_ = nullptr;
   Delivery request_;
   Delivery message_;
+  Delivery runaway_;
   std::uint8_t message_key_units_ = 0;             // Not 0 if message_ holds a string key.
   std::optional<Delivery> timer_;                  // Or the delivery of an upgraded().
   const SelectedRecord* next_selected_ = nullptr;  // The part of selected_ that has not run. It precedes next_record_.

@@ -52,6 +52,17 @@ void add_remedy(LogLine& line, std::string_view limit) {
   if (remedy->is_genesis_key) line.add(", or raise [genesis] {} in an upgrade", limit);
 }
 
+void add_cascade_cause(LogLine& line, const TrapReport& report) {
+  if (report.has_client) {
+    line.add("; the request at seq {} of principal {} started the cascade", report.seq, report.principal);
+  } else {
+    line.add("; a timer or an upgrade started the cascade");
+  }
+  if (report.sender_actor != nullptr)
+    line.add(", and {}/{} sent this message", report.sender_actor, detail::PrintedKey(report.sender_address).view());
+  line.add("; its remaining messages are dropped, and its calls fail");
+}
+
 }  // namespace
 
 LogLine trap_line(const TrapReport& report) {
@@ -66,12 +77,14 @@ LogLine trap_line(const TrapReport& report) {
            trap_text(report.kind));
   if (!report.what.empty()) line.add(": {}", report.what);
   if (report.limit != 0) line.add(" (limit {})", report.limit);
+  if (report.kind == TrapKind::message_flood) add_cascade_cause(line, report);
   if (report.kind != TrapKind::exception) add_remedy(line, report.what);
   if (report.kind == TrapKind::null_pointer && !report.what.empty())
     line.add("; check for null, or declare the field as required");
+  const bool is_retried = report.kind != TrapKind::skipped && report.kind != TrapKind::message_flood;
   if (is_outcome)
     line.add("; the call is stuck, and this handler {}",
-             report.kind == TrapKind::skipped ? "will not be retried" : "will be retried until it succeeds");
+             is_retried ? "will be retried until it succeeds" : "will not be retried");
   return line;
 }
 
@@ -145,6 +158,10 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   report_.shard = source.invocation.shard;
   report_.ordinal = source.invocation.ordinal;
   report_.has_client = source.has_client;
+  const ActorType* const sender = application_.actor(source.sender.type);
+  report_.principal = source.principal;
+  report_.sender_actor = sender != nullptr ? sender->name : nullptr;
+  report_.sender_address = source.sender;
   report_.transaction_actor = nullptr;
   if (const Source* const first = source.transaction) {
     report_.transaction_actor = application_.actor(first->actor.type)->name;

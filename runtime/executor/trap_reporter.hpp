@@ -49,6 +49,8 @@ class TrapReporter {
     const Source* transaction = nullptr;      ///< The first handler of the transaction, if that is another one.
     InvocationId invocation = {};             ///< See TrapReport, as for the next field.
     bool has_client = true;
+    Principal principal = anonymous;
+    Address sender = {};
   };
   enum class Code : bool { handler, query };
 

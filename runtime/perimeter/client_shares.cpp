@@ -74,9 +74,10 @@ std::vector<Connection*> ClientShares::slot_victims() {
   return ranking;
 }
 
-std::uint64_t ClientShares::client_hash(const Connection& connection) const {
+TurnTaker ClientShares::client_of(const Connection& connection) const {
   const auto [principal, address] = connection.client();
-  return principal == anonymous ? address : siphash13(limits_.hash_secret, std::as_bytes(std::span(&principal, 1)));
+  if (principal == anonymous) return {address, connection.authenticated};
+  return {siphash13(limits_.hash_secret, std::as_bytes(std::span(&principal, 1))), true};
 }
 
 std::vector<Connection*> ClientShares::memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns) {
@@ -99,12 +100,20 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
     });
   };
   if (reserved_bytes <= limit_bytes / 2) spare([](const Connection& each) { return each.is_reserved(); });
-  // Never evict a principal whose connections together use at most an equal share of the remaining memory. Opening more
-  // connections therefore does not increase a share.
-  std::map<Principal, std::size_t> totals;
-  for (const MemoryHolder& holder : holders) totals[connections_.find(RouteId{holder.id})->principal] += holder.bytes;
-  const std::size_t share_bytes = limit_bytes / std::max<std::size_t>(totals.size(), 1);
-  spare([&](const Connection& each) { return each.principal != anonymous && totals[each.principal] <= share_bytes; });
+
+  // A client whose connections together use at most an equal share of the remaining memory loses none of them. Opening
+  // more connections therefore does not increase a share.
+  const auto spare_modest = [&](const auto& client_of_connection) {
+    std::map<ClientKey, std::size_t> totals;
+    for (const MemoryHolder& holder : holders)
+      totals[client_of_connection(*connections_.find(RouteId{holder.id}))] += holder.bytes;
+    const std::size_t share_bytes = limit_bytes / std::max<std::size_t>(totals.size(), 1);
+    spare([&](const Connection& each) { return totals[client_of_connection(each)] <= share_bytes; });
+  };
+  // A stranger may have many addresses, so all addresses together first count as one client among the principals.
+  spare_modest([](const Connection& each) { return ClientKey(each.client().first, 0); });
+  spare_modest([](const Connection& each) { return each.client(); });
+
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))
     victims.push_back(connections_.find(RouteId{victim.id}));

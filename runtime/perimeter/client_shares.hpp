@@ -65,8 +65,8 @@ class ClientShares {
   [[nodiscard]] std::vector<Connection*> slot_victims();
   /// Returns the principals with the most connections.
   [[nodiscard]] HolderRanking rank_holders() const;
-  /// Returns a hash of Connection::client().
-  [[nodiscard]] std::uint64_t client_hash(const Connection& connection) const;
+  /// Identifies Connection::client() for a TurnQueue.
+  [[nodiscard]] TurnTaker client_of(const Connection& connection) const;
 
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {

@@ -3,6 +3,9 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
+#include <vector>
+
 #include "runtime/io/sockets.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
@@ -77,6 +80,59 @@ TEST_CASE("unread replies and partial frames share one memory limit, and time ou
   fixture.poll_times(3);
   CHECK(fixture.network.open_count() == 1);
   CHECK(fixture.perimeter.metrics().memory_bytes.value() < 100);
+}
+
+TEST_CASE("the connections of one address do not evict an older connection of another for its memory") {
+  ConnectionTable table(101, RouteId::none);
+  ClientShares shares(table, {.memory_bytes = 1'000'000});
+  const auto connect = [&](std::uint64_t id, const char* host) {
+    Connection* const connection = table.open(io::ConnectionId{id}, false);
+    shares.add(*connection, host, 0);
+    connection->input.reserve(20'000);
+    return connection;
+  };
+  const Connection* const distant = connect(1, "192.0.2.1");
+  for (std::uint64_t id = 2; id <= 100; ++id) connect(id, "192.0.2.66");
+
+  const auto stalled_ns = [&](const Connection& each) -> std::int64_t { return &each == distant ? 300'000'000 : 0; };
+  const std::vector<Connection*> victims = shares.memory_victims(stalled_ns);
+  CHECK(victims.size() >= 50);
+  CHECK(std::ranges::count(victims, distant) == 0);
+}
+
+TEST_CASE("the reads of a client with many subscriptions do not delay those of another") {
+  struct Sink final : StreamSink {
+    std::size_t write_item(Connection&, std::uint64_t, const wire::StreamItem&, std::uint32_t,
+                           std::span<const std::byte>) override {
+      return 0;
+    }
+    bool write_end(Connection&, std::uint64_t, const wire::ErrorBody&) override { return false; }
+  } sink;
+  Connection greedy;
+  Connection modest;
+  for (Connection* const each : {&greedy, &modest}) {
+    each->principal = each == &greedy ? 1 : 2;
+    each->route = RouteId{each->principal};
+    each->authenticated = true;
+  }
+  PerimeterFixture fixture;
+  Subscriptions& subscriptions = fixture.perimeter.codec_context().subscriptions;
+  const std::string query = payload_of<GetBalance>(std::uint64_t{6});
+  const auto watch = [&](Connection& connection, std::uint64_t id) {
+    const Subscriptions::Request request{.id = id,
+                                         .actor = {teller_type, 0, 6},
+                                         .stream = message_id<GetBalance>,
+                                         .query = Subscriptions::LiveQuery{std::as_bytes(std::span(query))}};
+    REQUIRE_FALSE(subscriptions.open(connection, request, sink).has_value());
+  };
+  for (std::uint64_t id = 1; id <= 2000; ++id) watch(greedy, id);
+  watch(modest, 1);
+
+  subscriptions.send_reads();
+  fixture.queries.publish();
+  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == greedy.route);
+  fixture.queries.release();
+  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == modest.route);
 }
 
 TEST_CASE("on a busy node, each connection is limited to the window that its replies have earned") {

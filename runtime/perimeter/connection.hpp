@@ -28,6 +28,7 @@
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/conversion.hpp"
 #include "runtime/perimeter/keyed_requests.hpp"
+#include "runtime/perimeter/turn_queue.hpp"
 
 namespace lockstep {
 
@@ -153,13 +154,6 @@ struct DeadlineLink {
   Connection* next = nullptr;
 };
 
-/// An entry's place in a circular list. Both pointers are null while it is in none.
-template <class Entry>
-struct RingLink {
-  Entry* previous = nullptr;
-  Entry* next = nullptr;
-};
-
 /// Bytes from a socket that wait for the connection's turn. Each is copied once, however many arrive.
 class UnreadBytes {
  public:
@@ -236,6 +230,7 @@ struct Connection {
   // Frames from the executors that wait for their conversion, or behind a reply that does. Maintained by Perimeter.
   std::list<std::vector<std::byte>> parked_replies;
   std::size_t parked_bytes = 0;
+  TurnLink<Connection> parked_turn;
 
   // Output, maintained by Outbox. The bytes of `outgoing` precede those of `output`.
   std::string output;          ///< Bytes queued for the next send.
@@ -259,8 +254,7 @@ struct Connection {
   std::size_t withheld_bytes = 0;  ///< Bytes at the end of `input` that the codec gets in later turns.
   UnreadBytes unread;
   std::shared_ptr<Conversion> conversion;  ///< Of a large request in `input`. Created by the codec.
-  RingLink<Connection> turn;               ///< Maintained by TurnQueue, like the next field.
-  std::uint32_t turn_queue = 0;
+  TurnLink<Connection> turn;
   std::int64_t limited_until_ns = 0;  ///< If not 0, RateLimiter wants a pause until this monotonic time.
   std::int64_t useless_bytes = 0;     ///< Input without a result, since the next field's monotonic time.
   std::int64_t useless_since_ns = 0;

@@ -46,7 +46,7 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       shares_(connections_, options.shares),
       intake_(application, std::move(destinations), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
-      subscriptions_(application, intake_, metrics_, budget_, options.max_subscriptions),
+      subscriptions_(application, intake_, shares_, metrics_, budget_, options.max_subscriptions),
       rates_(options.rates, now_),
       context_{application,    network_, authenticator_, intake_, outbox_,
                subscriptions_, metrics_, options_.codec, rates_,  native_},
@@ -518,8 +518,8 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   if (before == Hold::conversion) conversions_.remove(connection);
   if (before == Hold::capacity) std::erase(held_, &connection);
   if (before == Hold::rate) limited_.erase({connection.limited_until_ns, &connection});
-  if (hold == Hold::turn) turns_.push(connection, shares_.client_hash(connection));
-  if (hold == Hold::conversion) conversions_.push(connection, shares_.client_hash(connection));
+  if (hold == Hold::turn) turns_.push(connection, shares_.client_of(connection));
+  if (hold == Hold::conversion) conversions_.push(connection, shares_.client_of(connection));
   if (hold == Hold::capacity) held_.push_back(&connection);
   if (hold == Hold::rate) limited_.emplace(connection.limited_until_ns, &connection);
   update_pause(connection);
@@ -671,7 +671,7 @@ std::optional<Perimeter::Message> Perimeter::message_to_convert(const Connection
   const bool follows_parked = !is_page && !connection->parked_replies.empty();
   if (!follows_parked && !message_to_convert(*connection, frame)) return false;
   if (is_page && subscriptions_.discard_excess(reply, frame.size())) return true;
-  if (connection->parked_replies.empty()) parked_.emplace(shares_.client_hash(*connection), connection->route);
+  if (connection->parked_replies.empty()) parked_.push(*connection, shares_.client_of(*connection));
   connection->parked_replies.emplace_back(frame.begin(), frame.end());
   connection->parked_bytes += frame.size();
   max_direct_bytes_ = 0;
@@ -690,29 +690,21 @@ int Perimeter::serve_parked() {
   }
   int done = 0;
   for (; !parked_.empty() && !reply_runner_.is_busy() && !budget_.is_spent(); ++done) {
-    auto turn = parked_.lower_bound(next_parked_client_);
-    if (turn == parked_.end()) turn = parked_.begin();
-    next_parked_client_ = turn->first;
-    Connection* const connection = connections_.find(turn->second);
-    if (connection == nullptr || connection->is_closed()) {
-      parked_.erase(turn);
-      if (done == 0) ++next_parked_client_;  // The latest conversion may have been for this connection.
-      continue;
-    }
-    const std::optional<Message> message = message_to_convert(*connection, connection->parked_replies.front());
-    if (auto conversion = message ? connection->codec->prepare(message->type, message->bytes) : nullptr) {
+    Connection& connection = parked_.front();
+    const std::optional<Message> message = message_to_convert(connection, connection.parked_replies.front());
+    if (auto conversion = message ? connection.codec->prepare(message->type, message->bytes) : nullptr) {
       reply_runner_.start(std::move(conversion));
       break;
     }
-    const bool ends_turn = connection->parked_replies.front().size() > Conversion::max_inline_bytes;
-    unpark(*connection);
-    if (connection->parked_replies.empty())
-      parked_.erase(turn);
-    else if (ends_turn)
-      parked_.insert(parked_.extract(turn));
-    if (ends_turn) ++next_parked_client_;
-    if (connection->unsent_bytes() == 0) subscriptions_.resume(*connection);  // No send will resume them.
-    limit_memory(*connection);
+
+    const bool ends_turn = connection.parked_replies.front().size() > Conversion::max_inline_bytes;
+    if (ends_turn) {
+      parked_.next();
+      parked_.change_client();
+    }
+    unpark(connection);
+    if (connection.unsent_bytes() == 0) subscriptions_.resume(connection);  // No send will resume them.
+    limit_memory(connection);
   }
   if (done != 0 && budget_.is_spent()) polls_without_parked_ = 2;  // One for other replies, and one for input.
   if (parked_.empty()) max_direct_bytes_ = Conversion::max_inline_bytes;
@@ -724,6 +716,7 @@ int Perimeter::serve_parked() {
   const std::vector<std::byte> frame = std::move(connection.parked_replies.front());
   connection.parked_replies.pop_front();
   connection.parked_bytes -= frame.size();
+  if (connection.parked_replies.empty()) parked_.remove(connection);
   static_cast<void>(deliver(frame));
   budget_.spend(frame.size());
 }
@@ -847,6 +840,9 @@ void Perimeter::free_resources(Connection& connection) {
   authenticator_.forget(connection);
   shares_.remove(connection, now_.steady_ns);
   in_flight_ -= std::exchange(connection.in_flight, 0U);
+
+  // The running conversion may be for this connection, whose client has then had its turn.
+  if (connection.parked_turn.is_queued() && &parked_.front() == &connection) parked_.change_client();
   while (!connection.parked_replies.empty()) unpark(connection);
 }
 
@@ -1053,7 +1049,7 @@ void Perimeter::adopt_inherited() {
                     "a blocked principal must have no open connection");
     paused += connection.hold == Hold::capacity || connection.hold == Hold::rate ? 1U : 0U;
     LOCKSTEP_ASSERT(
-        (connection.hold == Hold::turn || connection.hold == Hold::conversion) == (connection.turn.next != nullptr),
+        (connection.hold == Hold::turn || connection.hold == Hold::conversion) == connection.turn.is_queued(),
         "a connection must be in a TurnQueue exactly while it waits for its turn");
     LOCKSTEP_ASSERT(connection.backlog_bytes() == 0 || connection.hold != Hold::none || connection.awaits_output,
                     "input that the codec has not seen must wait for an event");

@@ -24,7 +24,6 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -45,6 +44,7 @@
 #include "runtime/perimeter/poll_budget.hpp"
 #include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
+#include "runtime/perimeter/turn_queue.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -210,16 +210,15 @@ class Perimeter final : public Agent {
   bool is_input_first_ = false;  ///< Replies have used the whole budget of the last poll.
 
   // The connections with Hold::turn, Hold::capacity (oldest first) and Hold::rate (by Connection::limited_until_ns).
-  TurnQueue turns_;
+  TurnQueue<Connection, &Connection::turn> turns_;
   std::vector<Connection*> held_;
   std::set<std::pair<std::int64_t, Connection*>> limited_;
 
-  TurnQueue conversions_;  ///< The connections with Hold::conversion.
+  TurnQueue<Connection, &Connection::turn> conversions_;  ///< The connections with Hold::conversion.
   ConversionRunner request_runner_{options_.converts_on_threads};
   RouteId converting_for_ = RouteId::none;  ///< The connection whose request is in request_runner_.
   ConversionRunner reply_runner_{options_.converts_on_threads};
-  std::multimap<std::uint64_t, RouteId> parked_;  ///< The connections with parked replies, by the hash of their client.
-  std::uint64_t next_parked_client_ = 0;          ///< The first entry of parked_ from this hash on has its turn.
+  TurnQueue<Connection, &Connection::parked_turn> parked_;  ///< The connections with parked replies.
   int polls_without_parked_ = 0;
   std::size_t max_direct_bytes_ = Conversion::max_inline_bytes;  ///< Only a larger reply may have to be parked.
   std::int64_t conversions_due_ns_ = INT64_MAX;                  ///< Monotonic time at which to poll the runners.

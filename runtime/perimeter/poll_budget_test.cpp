@@ -40,18 +40,18 @@ struct SlowNode {
 };
 
 TEST_CASE("clients take turns, however many connections they have and however many addresses strangers have") {
-  TurnQueue queue;
+  TurnQueue<Connection, &Connection::turn> queue;
   std::vector<Connection> many(100);
   Connection single;
   SUBCASE("one client") {
-    for (Connection& each : many) queue.push(each, 1);
+    for (Connection& each : many) queue.push(each, {1});
   }
   SUBCASE("strangers") {
-    for (std::size_t i = 0; i != many.size(); ++i) queue.push(many[i], i);
+    for (std::size_t i = 0; i != many.size(); ++i) queue.push(many[i], {i});
     single.authenticated = true;
   }
   CHECK(&queue.next() == many.data());
-  queue.push(single, 2);
+  queue.push(single, {2, single.authenticated});
   for (std::size_t i = 1; i != 150; ++i) {
     queue.change_client();
     REQUIRE(&queue.next() == &single);

@@ -27,7 +27,9 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
                             .credit_bytes = request.credit_bytes,
                             .rate = connection.rate,
                             .client = connection.client(),
-                            .is_reserved = connection.is_reserved()};
+                            .is_reserved = connection.is_reserved(),
+                            .key = {connection.route, request.id},
+                            .taker = shares_.client_of(connection)};
   if (const auto error = request.query ? copy_query(request, subscription) : check_stream(request)) return error;
   if (!application_.actor(request.actor.type)->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
   if (const auto error = unavailability()) return error;
@@ -176,7 +178,7 @@ void Subscriptions::schedule(Entry entry) {
 void Subscriptions::start_read(Entry entry) {
   blocked_.erase(blocked_key(entry));
   entry->second.is_reading = true;
-  ready_.push_back(entry);
+  ready_.push(entry->second, entry->second.taker);
 }
 
 void Subscriptions::begin_poll(std::int64_t now_ns) {
@@ -211,10 +213,13 @@ bool Subscriptions::has_fallen_behind() {
     entry->second.sink != nullptr ? schedule(entry) : remove(entry);
   }
   int sent = 0;
-  for (; !ready_.empty() && sent != max_reads_per_poll; ready_.pop_front(), ++sent) {
-    auto& [key, subscription] = *ready_.front();
+  for (; !ready_.empty() && sent != max_reads_per_poll; ++sent) {
+    Subscription& subscription = ready_.front();
+    const auto [route, id] = subscription.key;
     subscription.read.max_bytes = page_limit(subscription);
-    if (!intake_.read_stream(key.first, key.second, subscription.actor, subscription.read, subscription.query)) break;
+    if (!intake_.read_stream(route, id, subscription.actor, subscription.read, subscription.query)) break;
+    ready_.remove(subscription);
+    ready_.change_client();
   }
   return sent;
 }

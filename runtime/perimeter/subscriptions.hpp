@@ -15,7 +15,6 @@
 /// Client I/O thread only.
 
 #include <cstdint>
-#include <deque>
 #include <map>
 #include <memory>
 #include <optional>
@@ -30,6 +29,7 @@
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/poll_budget.hpp"
+#include "runtime/perimeter/turn_queue.hpp"
 
 namespace lockstep {
 
@@ -133,6 +133,9 @@ class Subscriptions {
     std::shared_ptr<RateUsage> rate = {};  // Counts this subscription. Null without a rate limit.
     ClientKey client = {};
     bool is_reserved = false;
+    Key key = {};
+    TurnTaker taker = {};
+    TurnLink<Subscription> turn = {};
   };
   using Entry = std::map<Key, Subscription>::iterator;
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a
@@ -174,7 +177,7 @@ class Subscriptions {
   std::map<Key, Subscription> all_;
   std::size_t reserved_ = 0;  // The number of subscriptions in the pool of the credentials file.
   std::map<ClientKey, std::size_t> held_;
-  std::deque<Entry> ready_;
+  TurnQueue<Subscription, &Subscription::turn> ready_;
   std::priority_queue<Paced> paced_;
   std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.
   std::int64_t now_ns_ = 0;

@@ -56,14 +56,17 @@ std::optional<VerifiedToken> TokenQueue::verify(Connection& connection, std::str
     const Attempt finished = std::move(attempts_.extract(known).mapped());
     if (finished.token == token) return finished.result;
   }
-  const Turn turn{connection.usage.source, ++last_number_};
-  attempts_.emplace(connection.usage.serial, Attempt{&connection, turn, std::string(token)});
-  waiting_.emplace(turn, connection.usage.serial);
+
+  const auto added = attempts_.emplace(connection.usage.serial, Attempt{&connection, std::string(token)}).first;
+  waiting_.push(added->second, {.hash = connection.usage.source});
   return std::nullopt;
 }
 
 void TokenQueue::forget(const Connection& connection) {
-  if (const auto attempt = attempts_.extract(connection.usage.serial)) waiting_.erase(attempt.mapped().turn);
+  const auto attempt = attempts_.find(connection.usage.serial);
+  if (attempt == attempts_.end()) return;
+  if (attempt->second.turn.is_queued()) waiting_.remove(attempt->second);
+  attempts_.erase(attempt);
 }
 
 Connection* TokenQueue::next_verified() {
@@ -84,12 +87,12 @@ Connection* TokenQueue::next_verified() {
 int TokenQueue::submit() {
   int submitted = 0;
   for (; can_submit(); ++submitted) {
-    auto next = waiting_.upper_bound({last_source_, UINT64_MAX});
-    if (next == waiting_.end()) next = waiting_.begin();
-    const std::uint64_t serial = next->second;
-    last_source_ = next->first.first;
-    waiting_.erase(next);
-    const std::string& token = attempts_.at(serial).token;
+    waiting_.change_client();
+    Attempt& attempt = waiting_.front();
+    waiting_.remove(attempt);
+
+    const std::uint64_t serial = attempt.connection->usage.serial;
+    const std::string& token = attempt.token;
     const std::span<std::byte> space = channel_.tokens.claim(sizeof serial + token.size());
     LOCKSTEP_ASSERT(!space.empty(), "the ring must have room for each outstanding token");
     std::memcpy(space.data(), &serial, sizeof serial);

@@ -24,6 +24,7 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/signed_token.hpp"
+#include "runtime/perimeter/turn_queue.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -103,20 +104,16 @@ class TokenQueue {
   }
 
  private:
-  /// The hash of the client's address, and a number that is higher for a later token.
-  using Turn = std::pair<std::uint64_t, std::uint64_t>;
   struct Attempt {
     Connection* connection;
-    Turn turn;
     std::string token;
     std::optional<VerifiedToken> result = {};
+    TurnLink<Attempt> turn = {};
   };
 
   TokenChannel& channel_;
-  std::map<std::uint64_t, Attempt> attempts_;  ///< By ConnectionUsage::serial.
-  std::map<Turn, std::uint64_t> waiting_;      ///< The attempts that have not been submitted.
-  std::uint64_t last_number_ = 0;
-  std::uint64_t last_source_ = 0;  ///< Of the token that was submitted last.
+  std::map<std::uint64_t, Attempt> attempts_;   ///< By ConnectionUsage::serial.
+  TurnQueue<Attempt, &Attempt::turn> waiting_;  ///< The attempts that have not been submitted.
   std::size_t outstanding_ = 0;
 };
 

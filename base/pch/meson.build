@@ -1,27 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-# The SDK compiles actor code with these options. `lint`, `replay gdb` and crash reports need debug information. The
-# others make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such checks cost
-# a third more instructions, so it keeps every load in its place instead. Both check each divisor.
-actor_args = ['-g', '-UNDEBUG']
-null_args = {
-  'clang': ['-fsanitize=null', '-fsanitize=integer-divide-by-zero', '-fsanitize-undefined-trap-on-error'],
+# The SDK compiles actor code with these options, and with no option that determinism does not need.
+#
+# The first ones make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such
+# checks cost a third more instructions, so it keeps every load in its place instead. Both check each divisor, and each
+# conversion of a float to an integer. clang must call the SDK's fmin() and fmax(), because its inline versions return
+# either zero.
+arithmetic_checks = 'integer-divide-by-zero,float-cast-overflow'
+determinism_args = {
+  'clang': ['-fsanitize=null,' + arithmetic_checks, '-fsanitize-trap=null,' + arithmetic_checks,
+    '-fno-builtin-fmin', '-fno-builtin-fminf', '-fno-builtin-fmax', '-fno-builtin-fmaxf',
+    '-D__builtin_fminf=fminf', '-D__builtin_fmaxf=fmaxf'],
   'gcc': ['-fno-delete-null-pointer-checks', '-fnon-call-exceptions', '-fno-delete-dead-exceptions', '-fno-tree-sink',
-    '-fsanitize=integer-divide-by-zero', '-fno-sanitize-recover=integer-divide-by-zero',
-    # That attribute would keep the accessors of FlatBuffers from being inlined. Its replacement must also be an
-    # attribute, because libraries pass the name to __has_attribute.
-    '-Dno_sanitize_undefined=__unused__',
-    '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
+    '-fsanitize=' + arithmetic_checks, '-fno-sanitize-recover=' + arithmetic_checks,
+    '-DLOCKSTEP_INLINES_FLATBUFFERS'],  # See lockstep/detail/flatbuffers.hpp.
 }
-# Both check each conversion of a float to an integer. clang must call the SDK's fmin() and fmax(), because its inline
-# versions return either zero. g++ calls them anyway, so it undoes the macros, which lockstep.pc gives to both.
-float_args = {
-  'clang': ['-fsanitize=float-cast-overflow'],
-  'gcc': ['-fsanitize=float-cast-overflow', '-fno-sanitize-recover=float-cast-overflow', '-U__builtin_fminf', '-U__builtin_fmaxf'],
-}
-min_max_args = ['-fno-builtin-fmin', '-fno-builtin-fminf', '-fno-builtin-fmax', '-fno-builtin-fmaxf',
-  '-D__builtin_fminf=fminf', '-D__builtin_fmaxf=fmaxf']
-determinism_args = {'clang': null_args['clang'] + float_args['clang'] + min_max_args, 'gcc': null_args['gcc'] + float_args['gcc']}
-own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? determinism_args[cpp.get_id()] : [])
+sdk_args = get_option('b_sanitize') == 'none' ? determinism_args[cpp.get_id()] : []
+
+# The actors of this repository also have assertions and debug information. If two handlers shared their code, the
+# debugger would name the wrong one.
+own_actor_args = sdk_args + ['-g', '-UNDEBUG'] + cpp.get_supported_arguments('-fno-ipa-icf')
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
 
 # Cold code omits the passes of g++ that take the most time for the least gain. Only tool code omits branch prediction

@@ -25,7 +25,7 @@ fi
 
 read -ra sdk < <(pkg-config --cflags --libs "$(find "$build/tests/programs/sdk" -name lockstep.pc)")
 for compiler in 'g++ -O0' 'clang++-19 -O2'; do
-  $compiler -std=c++23 -I"$build/tests/determinism" "$here/particles.cpp" "${sdk[@]}" -g0 -o "$work/other"
+  $compiler -std=c++23 -I"$build/tests/determinism" "$here/particles.cpp" "${sdk[@]}" -o "$work/other"
   "$work/other" replay verify --data "$work/data" >"$work/report" || die "$compiler: $(cat "$work/report")"
   echo "floating point is equal with $compiler"
 done

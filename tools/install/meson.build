@@ -2,14 +2,13 @@
 # The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
 # with CMake's find_package. docs/reference/sdk.md shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
-# g++ would only warn when a named field narrows an integer.
-public_args = ['-ffp-contract=off', '-fsigned-char', '-Werror=narrowing']
+public_args = ['-ffp-contract=off', '-fsigned-char']
 # For a build that runs flatc itself, and so does without named fields and decimals.
 flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdout().strip()
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, replay_lib],
-    compile_args: public_args + own_actor_args, link_args: build_id_arg, sources: link_messages,
+    compile_args: public_args + sdk_args, link_args: build_id_arg, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
   subdir_done()
@@ -29,24 +28,25 @@ install_data('../../LICENSE', 'licenses/NOTICE', 'licenses/GPL-3', 'licenses/LGP
   install_dir: get_option('datadir') / 'licenses/lockstep', install_tag: 'devel')
 
 requires = []
-foreach library : [dw_dep, flatbuffers_dep, fmt_dep, jose_dep, openssl_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
+foreach library : [dw_dep, flatbuffers_dep, fmt_dep, jose_dep, openssl_dep, sqlite_dep, uring_dep, zstd_dep]
   if library.type_name() == 'pkgconfig'
     requires += library.name()
   endif
 endforeach
-# One lockstep.pc serves both compilers. It lists clang's options, and a spec file, which only g++ reads, replaces them.
-clang_args = determinism_args['clang'] + '-Wno-unused-command-line-argument'
-removals = []
-foreach option : clang_args
-  removals += '%<' + option.substring(1)
-endforeach
+# The flags of toml++ define macros, which would change a user's own copy. So only its library is exported.
+toml_link_args = toml_dep.found() ? ['-L' + toml_dep.get_variable('libdir'), '-ltomlplusplus'] : []
+
+# One lockstep.pc serves both compilers, because each reads only its own file of options.
 configure_file(input: 'gcc.specs.in', output: 'gcc.specs', install_dir: get_option('libdir') / 'lockstep',
-  install_tag: 'devel', configuration: {'options': ' '.join(removals + determinism_args['gcc'])})
-public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
+  install_tag: 'devel', configuration: {'options': ' '.join(determinism_args['gcc'])})
+configure_file(input: 'clang.cfg.in', output: 'clang.cfg', install_dir: get_option('libdir') / 'lockstep',
+  install_tag: 'devel', configuration: {'options': ' '.join(determinism_args['clang'])})
+public_args += ['--config=${libdir}/lockstep/clang.cfg', '--start-no-unused-arguments',
+  '-specs=${libdir}/lockstep/gcc.specs', '--end-no-unused-arguments']
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
-  libraries: ['-L${libdir}', '-llockstep', wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg,
+  libraries: ['-L${libdir}', '-llockstep', toml_link_args, wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg,
     get_option('b_coverage') ? '-lgcov' : []],
   requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})

@@ -5,8 +5,6 @@
 /// that defines actor state includes this header. An option that the compiler reports in a macro is a compile error.
 /// Any other option stops the program before main().
 
-// A failed assert() is a trap, and so a part of a handler's result.
-#undef NDEBUG
 #include <cassert>
 #include <cstdio>
 #include <cstdlib>

@@ -3,8 +3,7 @@
 /// What flatc would generate for schemas/lockstep.fbs, but with enums that convert to and from Fixed. lockstep-flatc
 /// includes this header in its place.
 
-#include <flatbuffers/flatbuffers.h>
-
+#include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/fixed.hpp"
 
 namespace lockstep {

@@ -8,8 +8,6 @@
 /// It may allocate for the first message of a type and for the longest vector so far, but not otherwise. Not
 /// thread-safe.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <algorithm>
 #include <array>
 #include <cstddef>
@@ -25,6 +23,7 @@
 #include <utility>
 #include <vector>
 
+#include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/named_fields.hpp"
 #include "lockstep/detail/scalar_table.hpp"

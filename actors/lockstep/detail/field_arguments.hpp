@@ -4,8 +4,6 @@
 /// Defines which C++ arguments each kind of message field accepts; docs/reference/messages.md lists them. A `Field` is
 /// a parameter type of the Create function that flatc generates for a table.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <concepts>
 #include <cstddef>
 #include <cstdint>
@@ -17,6 +15,7 @@
 #include <utility>
 #include <variant>
 
+#include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/scalar_table.hpp"
 #include "lockstep/fixed.hpp"

@@ -4,8 +4,6 @@
 /// FlatWriter extends FlatBufferBuilder with operations on types that are known only at run time. Like its base, it
 /// writes from back to front, so children are written before their parent. Not thread-safe.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -13,6 +11,7 @@
 #include <vector>
 
 #include "lockstep/detail/flat_view.hpp"
+#include "lockstep/detail/flatbuffers.hpp"
 
 namespace lockstep::fbs {
 

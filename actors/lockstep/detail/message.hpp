@@ -6,8 +6,6 @@
 ///
 /// A message is verified once, when it arrives from a client. decode() performs no checks.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <concepts>
 #include <cstddef>
 #include <cstdint>
@@ -15,6 +13,7 @@
 #include <type_traits>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/flatbuffers.hpp"
 
 // The build generates this header. Without a build, there is no library that could differ.
 #if __has_include(<lockstep/detail/library_versions.hpp>)

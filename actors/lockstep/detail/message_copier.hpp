@@ -4,14 +4,13 @@
 /// MessageCopier copies parts of a received message into a new one, using the type tables that `flatc --reflect-types`
 /// generates. It cannot copy fields or union members that the schema does not declare, and omits them. Not thread-safe.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <vector>
 
 #include "lockstep/detail/flat_writer.hpp"
+#include "lockstep/detail/flatbuffers.hpp"
 
 namespace lockstep::fbs {
 

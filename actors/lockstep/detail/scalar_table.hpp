@@ -5,8 +5,6 @@
 /// such a type share one layout. FlatBufferBuilder builds one sample message, and write() copies that message and fills
 /// in the values. write() needs about a tenth of the instructions of FlatBufferBuilder. Immutable and thread-safe.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -15,6 +13,7 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/canonical_nan.hpp"
+#include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/detail/units.hpp"
 
 namespace lockstep::detail {

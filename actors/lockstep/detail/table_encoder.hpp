@@ -7,8 +7,6 @@
 /// Messages are not built by the generated Create functions, which abort the process if a required field is absent, and
 /// which add each field on its own. A table has the bytes that those functions would give it.
 
-#include <flatbuffers/flatbuffers.h>
-
 #include <algorithm>
 #include <array>
 #include <cstring>
@@ -19,6 +17,7 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/field_arguments.hpp"
+#include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/detail/message_copier.hpp"
 #include "lockstep/detail/message_nans.hpp"
 #include "lockstep/trap.hpp"

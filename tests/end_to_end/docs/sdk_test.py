@@ -198,6 +198,67 @@ def test_the_options_keep_an_unused_null_dereference(work, pkg_config_path):
     assert subprocess.run(work / "null").returncode < 0
 
 
+def sdk_flags(pkg_config_path, *queries):
+    return run("pkg-config", *queries, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
+
+
+@pytest.fixture(params=[compiler, "clang++-19"])
+def each_compiler(request):
+    if not shutil.which(request.param.split()[0]):
+        pytest.skip(f"{request.param} is not installed")
+    return request.param.split()
+
+
+def test_the_sdk_leaves_the_macros_of_a_release_build_alone(work, pkg_config_path, each_compiler):
+    def macros(code, *flags):
+        (work / "user.cpp").write_text(code)
+        return set(run(*each_compiler, "-std=c++23", "-DNDEBUG", *flags, "-dM", "-E", work / "user.cpp").splitlines())
+
+    flags = sdk_flags(pkg_config_path, "--cflags")
+    assert "#define NDEBUG 1" in macros("#include <lockstep/actor.hpp>", *flags)
+    changed = {line.split()[1] for line in macros("") ^ macros("", *flags)}
+    assert [name for name in changed if not name.startswith(("LOCKSTEP_", "__"))] == []
+
+
+def test_the_sdk_adds_no_warning_and_no_debug_information(work, pkg_config_path, each_compiler):
+    (work / "user.cpp").write_text("int f(int x) { return x; }")
+    run(*each_compiler, "-Werror", "-c", work / "user.cpp", *sdk_flags(pkg_config_path, "--cflags"))
+    assert b".debug_info" not in (work / "user.o").read_bytes()
+
+
+def test_a_release_build_checks_the_index_of_a_message_vector(work, prefix, pkg_config_path):
+    (work / "list.fbs").write_text("table List { items:[int]; }")
+    (work / "main.cpp").write_text("""#include "list_generated.h"
+        int main() { const int empty[4] = {}; return reinterpret_cast<const flatbuffers::Vector<int>*>(empty)->Get(1); }""")
+    run(prefix / "bin/lockstep-flatc", "list.fbs")
+    run(*compiler.split(), *STRICT.split(), "-DNDEBUG", "main.cpp", *sdk_flags(pkg_config_path, "--cflags"))
+    assert "i < size()" in subprocess.run("./a.out", capture_output=True, text=True).stderr
+
+
+def test_ubsan_links_and_reports_in_one_command(work, pkg_config_path, each_compiler):
+    (work / "main.cpp").write_text("int main(int count, char**) { int x = 2147483647; x += count; return x == 5; }")
+    flags = sdk_flags(pkg_config_path, "--cflags", "--libs")
+    run(*each_compiler, "main.cpp", *flags)
+    assert "ubsan" not in run("ldd", "a.out")
+
+    if subprocess.run([*each_compiler, "-fsanitize=undefined", "main.cpp"], capture_output=True).returncode != 0:
+        pytest.skip("the runtime of UBSan is not installed")
+    run(*each_compiler, "-fsanitize=undefined", "main.cpp", *flags)
+    assert "signed integer overflow" in subprocess.run("./a.out", capture_output=True, text=True).stderr
+
+
+def test_a_cmake_release_program_agrees_with_its_library_about_ndebug(work, prefix):
+    (work / "risk.hpp").write_text("#ifndef NDEBUG\n#error NDEBUG is not defined\n#endif\n")
+    (work / "main.cpp").write_text('#include "risk.hpp"\nint main() {}')
+    (work / "CMakeLists.txt").write_text("""cmake_minimum_required(VERSION 3.20)
+        project(firm CXX)
+        find_package(lockstep REQUIRED)
+        add_executable(app main.cpp)
+        target_link_libraries(app lockstep::lockstep)""")
+    run("cmake", "-B", "build", "-DCMAKE_BUILD_TYPE=Release", f"-DCMAKE_PREFIX_PATH={prefix}")
+    run("cmake", "--build", "build")
+
+
 def test_named_fields_have_the_defaults_of_a_linked_schema(work, pkg_config_path):
     (work / "real.fbs").write_text("""include "lockstep.fbs";
         table M { big:ulong = 18446744073709551614; low:byte = -3; half:float = 0.5; class:lockstep.Decimal2; }""")
@@ -222,5 +283,7 @@ def test_readme_example_with_plain_flatc(work, pkg_config_path):
         run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
         for query in ("--variable=flatc_options", "--cflags")
     )
-    run("flatc", *options, "-o", work, source / "examples/bank/wallets.fbs")
+    (schema,) = re.findall(r"```fbs\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
+    (work / "wallets.fbs").write_text(schema)
+    run("flatc", *options, "-o", work, work / "wallets.fbs")
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")

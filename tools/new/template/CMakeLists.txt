@@ -6,7 +6,9 @@ project(project-name CXX)
 find_package(lockstep 0.6 REQUIRED)
 lockstep_add_schema(project-name-messages messages.fbs)
 link_libraries(lockstep::lockstep project-name-messages)
-add_compile_options(-Wall -Wextra)
+# Every build type keeps assert(), and the debug information that `lint` and the debugger need. g++ would only warn when
+# a named field narrows an integer. If it merged equal handlers, the debugger would confuse them.
+add_compile_options(-Wall -Wextra -UNDEBUG -g -Werror=narrowing $<$<CXX_COMPILER_ID:GNU>:-fno-ipa-icf>)
 set(handlers counter.cpp)
 
 # The optimised server. The target `tests` does not build it.

@@ -33,6 +33,7 @@ test_kit_tests = files(
   'handler_environment_test.cpp',
   'invariants_test.cpp',
   'lazy_field_test.cpp',
+  'metrics_test.cpp',
   'migration_test.cpp',
   'migration_of_objects_test.cpp',
   'periodic_timer_test.cpp',

@@ -18,6 +18,7 @@
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/metric_sums.hpp"
 #include "runtime/executor/stuck_handlers.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/queries/query_server.hpp"
@@ -316,6 +317,14 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
     items.push_back({StreamItemKind::event, event.position, event.message_type, {message.begin(), message.end()}});
   });
   return items;
+}
+
+double TestKitCore::metric_of(std::uint32_t actor_type, std::string_view name) const {
+  if (const ActorType* const type = core_->application.actor(actor_type)) {
+    for (const MetricType& metric : type->metrics)
+      if (metric.name == name) return core_->live->host(0).metric_sums().units(*type, metric) / metric.units_per_one;
+  }
+  throw TestFailure(fmt::format("lockstep test kit: the actor type has no metric '{}' in its Metrics", name));
 }
 
 void TestKitCore::abandon_stuck_calls() {

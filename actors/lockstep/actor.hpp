@@ -23,6 +23,7 @@
 #include "lockstep/hosted.hpp"
 #include "lockstep/invariants.hpp"
 #include "lockstep/map.hpp"
+#include "lockstep/metrics.hpp"
 #include "lockstep/migrate.hpp"
 #include "lockstep/optional.hpp"
 #include "lockstep/pool.hpp"

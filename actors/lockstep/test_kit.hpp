@@ -220,6 +220,12 @@ class TestKitCore {
   void skip_time(Duration by);
   /// Returns the time of the manual clock, which does not follow real time.
   [[nodiscard]] Time now() const;
+  /// Returns the value that a node would export for one of the Metrics of actor type A. Throws TestFailure if the type
+  /// has no metric of that name.
+  template <class A>
+  [[nodiscard]] double metric(std::string_view name) const {
+    return metric_of(detail::actor_id<A>, name);
+  }
   /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
   /// Writes the current state as a snapshot file in `directory`, for the tests of the next release. Returns its path.
@@ -277,6 +283,7 @@ class TestKitCore {
   void query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
   [[nodiscard]] std::vector<TestStreamItem> events_of(const Address& actor, std::string_view stream,
                                                       StreamPosition after);
+  [[nodiscard]] double metric_of(std::uint32_t actor_type, std::string_view name) const;
   void open_batch();
   void close_batch();
   [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name, bool is_refusal = false);

@@ -794,7 +794,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
   for (Participant* const each : committed_) {
     if (has_created_) each->shard->memory.reattach(each->arena);
     if (each->shard->is_watched) has_participant_output_ = true;
-    if (!each->actor.type->indexes.empty()) derived_.update_indexes(each->actor);
+    if (each->actor.type->has_tracked_fields) derived_.update_tracked_fields(each->actor);
     commit<Path::general>(*each, *each->shard, each->timers, [&](bool is_hashed) {
       // The undo log of the first actor may be in the recorder's memory.
       LOCKSTEP_ASSERT(first_.is_closed(), "the first actor of a transaction must commit first");

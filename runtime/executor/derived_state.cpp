@@ -97,6 +97,7 @@ void DerivedState::restore(const Actor& actor) {
     add_new(actor);
     index_entries_.add(actor);
   }
+  if (!actor.type->metrics.empty()) metric_sums_.add(actor);
   schedule_timers(actor);
   for_each_stuck_slot(actor, [this](const StuckHandler& handler) { stuck_handlers_.put(handler); });
   if (actor.header().awaits_upgrade != 0) update_upgrade(actor);
@@ -113,6 +114,7 @@ void DerivedState::end_bulk_load() {
 void DerivedState::remove(const Actor& actor) {
   remove_new(actor);
   index_entries_.remove(actor);
+  metric_sums_.remove(actor);
   if (stuck_handlers_.size() != 0) stuck_handlers_.erase_if(actor.address(), [](TimerId) { return true; });
   if (!upgrades_.empty()) upgrades_.erase(shards_.of(actor.address()).number, actor.arena->index());
 }
@@ -134,8 +136,9 @@ void DerivedState::remove(const Actor& actor) {
     stuck_handlers_.erase(actor.address(), TimerId::none);
 }
 
-[[gnu::noinline]] void DerivedState::update_indexes(const Actor& actor) {
-  index_entries_.update(actor);
+[[gnu::noinline]] void DerivedState::update_tracked_fields(const Actor& actor) {
+  if (!actor.type->indexes.empty()) index_entries_.update(actor);
+  if (!actor.type->metrics.empty()) metric_sums_.update(actor);
 }
 
 void DerivedState::update_link(const Actor& link) {
@@ -217,15 +220,19 @@ struct DerivedState::Counts {
 [[gnu::cold]] void DerivedState::audit() {
   if (!audits_.is_due()) return;
   timers_.copy_sorted(audited_timers_);
+  audited_sums_.clear();
   Counts counts;
   for (const std::uint32_t number : shards_.owned()) {
     ShardMemory& memory = shards_[number].memory;
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
       if (memory.is_stored(index)) continue;
       memory.attach(audited_arena_, index);
-      audit({application_.actor(memory.short_owner_of(index).type), &audited_arena_}, counts);
+      const Actor actor{application_.actor(memory.short_owner_of(index).type), &audited_arena_};
+      audit(actor, counts);
+      audited_sums_.add(actor);
     }
   }
+  LOCKSTEP_ASSERT(metric_sums_.has_same_sums(audited_sums_), "each metric must be the sum over the actors");
   LOCKSTEP_ASSERT(counts.listed == listed_.size(), "each listed actor must exist");
   LOCKSTEP_ASSERT(counts.index_entries == index_entries_.size(), "each index entry must belong to an actor");
   LOCKSTEP_ASSERT(counts.stuck_handlers == stuck_handlers_.size(), "each listed handler must be stuck");

@@ -2,11 +2,11 @@
 #pragma once
 
 /// DerivedState holds what an executor computes from its actors' state, so that it need not search them: the actors
-/// that queries can list, their index entries, their timers, their stuck handlers, the actors that wait for upgraded()
-/// and the stopped links. None of it is hashed, saved or rolled back. restore() rebuilds it from the state, and audit()
-/// compares it with the state.
+/// that queries can list, their index entries, their metrics, their timers, their stuck handlers, the actors that wait
+/// for upgraded() and the stopped links. None of it is hashed, saved or rolled back. restore() rebuilds it from the
+/// state, and audit() compares it with the state.
 ///
-/// Executor thread only, except for stuck_handlers(), waiting_actors() and stopped_links().
+/// Executor thread only, except for metric_sums().units(), stuck_handlers(), waiting_actors() and stopped_links().
 
 #include <cstdint>
 #include <mutex>
@@ -18,6 +18,7 @@
 #include "base/audit.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/executor/index_entries.hpp"
+#include "runtime/executor/metric_sums.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/string_sorter.hpp"
 #include "runtime/executor/stuck_handlers.hpp"
@@ -49,8 +50,9 @@ class DerivedState {
   /// Removes an actor that has stopped.
   void remove(const Actor& actor);
 
-  /// Moves an actor's index entries from the values in its undo log to the current ones. Call just before its commit.
-  void update_indexes(const Actor& actor);
+  /// Moves an actor's index entries and metrics from the values in its undo log to the current ones. Call just before
+  /// its commit.
+  void update_tracked_fields(const Actor& actor);
   /// Adds all pending timers of an actor.
   void schedule_timers(const Actor& actor);
   /// Adds the timers that a committed handler has set, and forgets the stuck ones that it has cancelled.
@@ -64,6 +66,7 @@ class DerivedState {
   [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
   /// Returns the entries of the actors in the Indexes of their types.
   [[nodiscard]] const IndexEntries& index_entries() const { return index_entries_; }
+  [[nodiscard]] MetricSums& metric_sums() { return metric_sums_; }
   [[nodiscard]] StuckHandlers& stuck_handlers() { return stuck_handlers_; }
   [[nodiscard]] UpgradeQueue& upgrades() { return upgrades_; }
   /// Returns the number of actors that wait for upgraded(), including those for which it has failed.
@@ -103,6 +106,7 @@ class DerivedState {
   TimerIndex timers_;
   std::set<Address> listed_;
   IndexEntries index_entries_;
+  MetricSums metric_sums_{application_};
   StuckHandlers stuck_handlers_;
   UpgradeQueue upgrades_;
   mutable std::mutex links_mutex_;  // Guards stopped_links_.
@@ -111,6 +115,7 @@ class DerivedState {
   StringSorter unsorted_listed_;
 
   AuditPacer audits_;
+  MetricSums audited_sums_{application_};
   Arena audited_arena_{UndoLog::min_budget_bytes};
   std::vector<TimerIndex::Entry> audited_timers_;  // Scratch space.
 };

@@ -67,6 +67,9 @@ void HostHandle::start_serving() const {
 ActorMetrics& HostHandle::metrics() const {
   return host_->metrics();
 }
+const MetricSums& HostHandle::metric_sums() const {
+  return host_->derived().metric_sums();
+}
 TrapReporter& HostHandle::traps() const {
   return host_->traps();
 }

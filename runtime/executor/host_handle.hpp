@@ -28,6 +28,7 @@ class EvidenceRecorder;
 class HandlerEnvironment;
 class InvocationObserver;
 class LogSink;
+class MetricSums;
 class StuckHandlers;
 class TrapReporter;
 struct Participant;
@@ -68,6 +69,7 @@ class HostHandle {
   /// Tells the metrics and the hosted objects that the replay at startup is over.
   void start_serving() const;
   [[nodiscard]] ActorMetrics& metrics() const;
+  [[nodiscard]] const MetricSums& metric_sums() const;
   [[nodiscard]] TrapReporter& traps() const;
   [[nodiscard]] EvidenceRecorder* recorder() const;
   /// Thread-safe.

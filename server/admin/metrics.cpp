@@ -12,6 +12,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/core/handler_list.hpp"
 #include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/metric_sums.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "server/admin/admin_api.hpp"
 
@@ -267,6 +268,25 @@ void add_actor_samples(const Application& application, Execution& execution, std
       "Used fraction of the fullest arena, assuming that its largest container doubles in size.", fullest);
 }
 
+void add_application_samples(const Application& application, Execution& execution, std::vector<Sample>& all) {
+  const std::ptrdiff_t first = std::ssize(all);
+  for (const ActorType& type : application.actors()) {
+    for (const MetricType& metric : type.metrics) {
+      double units = 0;
+      for (std::uint32_t i = 0; i < execution.executors(); ++i)
+        units += execution.host(i).metric_sums().units(type, metric);
+      all.push_back({Sample::Kind::gauge,
+                     std::string(metric.name),
+                     "The sum over all actors of a type.",
+                     units / metric.units_per_one,
+                     {{"type", type.name}}});
+    }
+  }
+
+  // Several types can share a name, and Prometheus needs the samples of each name together.
+  std::ranges::stable_sort(all.begin() + first, all.end(), {}, &Sample::name);
+}
+
 void add_state_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {
   Execution& execution = state.execution();
   double shard_bytes = 0;
@@ -446,6 +466,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
   add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
   add_actor_samples(node.env.application, node.state.execution(), all);
+  add_application_samples(node.env.application, node.state.execution(), all);
   add_handler_samples(node.env.application, node.state, all);
   add_state_samples(node.env.application, node.state, all);
   add_session_samples(node.log.sequencer(), all);

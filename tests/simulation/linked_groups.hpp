@@ -106,12 +106,11 @@ struct OfficeWith {
   static constexpr auto name = "office";
   static constexpr std::uint64_t arena_bytes = default_arena_bytes;
   static constexpr bool queries_initial_state = true;
-  using Accepts = lockstep::Accepts<regions::Transfer, regions::GetTotal, regions::GetBalance>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<regions::Transfer, regions::GetTotal, regions::GetBalance>>;
   using Receives = lockstep::Receives<regions::Credit, regions::Deposit, regions::Settled>;
-  using PublicStreams = lockstep::PublicStreams<"feed", "outbox">;
+  using PublicStreams = lockstep::PublicStreams<for_users("feed"), for_users("outbox")>;
   using Calls = lockstep::Calls<Call<regions::Credit, regions::Credited>>;
   using Sends = lockstep::Sends<regions::Deposit>;
-  using Schema = regions::DepositBinarySchema;
 
   std::int64_t cents = 0;  // May be negative, so the sum over all groups is 0.
   std::uint64_t calls = 0;
@@ -130,6 +129,9 @@ struct OfficeWith {
   HeldStream<1U << 20U, regions::Credited> outbox;
   CheckedTally<Release> tally;    // Unused until the first "hosted" Transfer.
   Hosted<HostedHistory> history;  // Likewise.
+
+  // The audit of each executor compares these with the state.
+  using Metrics = lockstep::Metrics<Sum<"cents", &OfficeWith::cents>, Sum<"open_calls", &OfficeWith::open_calls>>;
 
   /// Pays an office or a kiosk, which may still be waiting. Release 1 never runs this.
   void upgraded(From<1>, Context& cx) {
@@ -208,10 +210,13 @@ struct OfficeWith {
     cx.reply<regions::Credited>(digest);
   }
   /// A timer that calls office 0. Settled::to is the number of calls that are left, or 0 if the timer is periodic.
+  /// Some attempts fail. await_timers() checks that each such timer still fires, and only once.
   void on(const regions::Settled& m, Context& cx) {
     check_upgraded();
     call(ref<OfficeWith>(0), 100 + m.from(), m.cents(), cx);
     if (m.to() == 1) --timers;
+    const bool is_unlucky = m.to() == 1 && xxh3_64_of(cx.seq(), cx.self().key) % 8 == 0;
+    if (is_unlucky) throw std::runtime_error("the timer is stuck until a retry");
     if (m.to() > 1) cx.after<regions::Settled>(10ms, m.from(), m.to() - 1, m.cents(), false);
   }
   void on(const regions::GetTotal&, Query& query) const { query.reply<regions::Balance>(timers); }

@@ -25,6 +25,7 @@
 #include "lockstep/detail/stream_type.hpp"
 #include "lockstep/exemption.hpp"
 #include "lockstep/invariants.hpp"
+#include "lockstep/metrics.hpp"
 #include "lockstep/migrate.hpp"
 #include "lockstep/prefetch.hpp"
 #include "lockstep/query.hpp"
@@ -91,8 +92,10 @@ struct ActorType {
   bool queries_initial_state = false;  ///< A query of a missing actor reads a newly constructed one.
   bool is_listable = false;            ///< GlobalQuery::list() can list the actors.
   bool starts_transaction = false;     ///< start() takes a Transaction.
+  bool has_tracked_fields = false;     ///< The type has Indexes or Metrics.
   KeyRule keys = {};
   std::span<const detail::SortKeyFunction> indexes;
+  std::span<const MetricType> metrics = {};
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
@@ -220,7 +223,7 @@ struct HandlerEnd {
   template <class A>
   static void run(std::byte* root, [[maybe_unused]] Context& cx) {
     clear_padding<A>(root, 1);
-    if constexpr (HasIndexes<A>) cx.stage_.note_indexed();
+    if constexpr (HasIndexes<A> || HasMetrics<A>) cx.stage_.note_tracked_fields();
   }
   /// Also runs after upgraded(). A refusal would reach the client of a transaction that has invoked the actor.
   static void end_upgrade(Context& cx) {
@@ -418,6 +421,7 @@ LOCKSTEP_DECLARES(Creates);
 LOCKSTEP_DECLARES(Replies);
 LOCKSTEP_DECLARES(Keys);
 LOCKSTEP_DECLARES(Indexes);
+LOCKSTEP_DECLARES(Metrics);
 LOCKSTEP_DECLARES(Prefetches);
 LOCKSTEP_DECLARES(PublicStreams);
 LOCKSTEP_DECLARES(arena_bytes);
@@ -450,6 +454,7 @@ consteval void check_hooks() {
   LOCKSTEP_REQUIRE_PUBLIC(Replies, typename A::Replies);
   LOCKSTEP_REQUIRE_PUBLIC(Keys, typename A::Keys);
   LOCKSTEP_REQUIRE_PUBLIC(Indexes, typename A::Indexes);
+  LOCKSTEP_REQUIRE_PUBLIC(Metrics, typename A::Metrics);
   LOCKSTEP_REQUIRE_PUBLIC(Prefetches, typename A::Prefetches);
   LOCKSTEP_REQUIRE_PUBLIC(PublicStreams, typename A::PublicStreams);
   LOCKSTEP_REQUIRE_PUBLIC(arena_bytes, A::arena_bytes);
@@ -549,6 +554,8 @@ consteval ActorType make_actor_type() {
       result.upgraded_from = from;
     }
     if constexpr (HasIndexes<A>) result.indexes = IndexTable<A>::functions;
+    if constexpr (HasMetrics<A>) result.metrics = MetricTable<A>::value;
+    result.has_tracked_fields = HasIndexes<A> || HasMetrics<A>;
     if constexpr (requires { A::queries_initial_state; }) {
       static_assert(!A::queries_initial_state || !Starts<A>,
                     "lockstep: queries_initial_state cannot be combined with start(), which a query cannot run");

@@ -223,8 +223,8 @@ class EffectStage {
   /// Records that the handler called Context::stop().
   void note_stop() { use_.notes |= stopped; }
   [[nodiscard]] bool has_stopped() const { return (use_.notes & stopped) != 0; }
-  /// Records that the handler may have changed the fields in its actor's Indexes.
-  void note_indexed() { use_.notes |= indexed; }
+  /// Records that the handler may have changed the fields in its actor's Indexes or Metrics.
+  void note_tracked_fields() { use_.notes |= tracked_fields; }
   /// Counts a Transaction::invoke() like an effect.
   void note_invocation() {
     use_.notes |= invoked;
@@ -245,7 +245,7 @@ class EffectStage {
   [[nodiscard]] bool has_link_state_or_due_save() const { return (use_.notes & (link_changed | save_due)) != 0; }
   /// Returns true if any of the seven note functions above has been called.
   [[nodiscard]] bool has_notes() const { return use_.notes != 0; }
-  [[nodiscard]] bool has_stopped_or_indexed() const { return (use_.notes & (stopped | indexed)) != 0; }
+  [[nodiscard]] bool has_stop_or_tracked_fields() const { return (use_.notes & (stopped | tracked_fields)) != 0; }
 
   struct alignas(16) Use {
     std::uint32_t bytes = 0;
@@ -312,7 +312,7 @@ class EffectStage {
   };
   enum Note : std::uint8_t {
     stopped = 1,
-    indexed = 2,
+    tracked_fields = 2,
     invoked = 4,
     participant_sent = 8,
     drawn = 16,

@@ -10,7 +10,6 @@
 #include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "runtime/executor/trap_reporter.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::group_link_test {
@@ -40,7 +39,6 @@ struct Teller {
   using Receives = lockstep::Receives<Bump>;
   using Calls = lockstep::Calls<Call<Bump, Count>, Call<Do, Done>, Call<Pass, Done>>;
   using Retires = lockstep::Retires<"lockstep.testing.Bump">;  // An upgrade may remove it from the link.
-  using Schema = OrderBinarySchema;
 
   Vector<std::int64_t> received, answers, failures;
   Principal last_principal = anonymous;
@@ -468,7 +466,6 @@ TEST_CASE_FIXTURE(Saved, "a link stops if one group has lost part of the history
 struct Retired {
   static constexpr auto name = "teller";
   using Accepts = lockstep::Accepts<Do>;
-  using Schema = OrderBinarySchema;
   using Retires = lockstep::Retires<"received", "answers", "failures", "last_principal", "last_sender", "is_jammed",
                                     "lockstep.testing.Bump">;
   std::uint64_t open = 0;
@@ -515,7 +512,6 @@ struct Caller {
   using Accepts = lockstep::Accepts<Look, Alarm>;
   using Receives = lockstep::Receives<Bump>;
   using Calls = lockstep::Calls<Call<Bump, Count>>;
-  using Schema = OrderBinarySchema;
 
   std::uint64_t is_picky = 0;
   std::uint64_t open = 0;

@@ -16,7 +16,6 @@
 #include "lockstep/generator.hpp"
 #include "lockstep/test_kit.hpp"
 #include "test_kit/explore/explorer.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::invariants_test {
@@ -118,7 +117,6 @@ template <class M, bool (*breaks)(const M&, const Context&)>
 struct Fragile {
   static constexpr auto name = "fragile";
   using Accepts = lockstep::Accepts<M>;
-  using Schema = OrderBinarySchema;
 
   String ticket{"blue-7391"};
   bool is_broken = false;
@@ -144,7 +142,6 @@ explore::Step breaking_request(void (*generate)(Generator&) = nullptr) {
 struct Gauge {
   static constexpr auto name = "gauge";
   using Accepts = lockstep::Accepts<Scalars>;
-  using Schema = OrderBinarySchema;
 
   void on(const Scalars&, Context&) {}
 };
@@ -177,6 +174,31 @@ TEST_CASE("a Generator reads a string of the state and chooses the principal") {
   });
   CHECK(request.principal == auditor);
   CHECK(request.fields.contains("signed blue-7391"));
+}
+
+/// Breaks its invariant when a user sends an M.
+template <class M, class Accepted>
+struct Watchful {
+  static constexpr auto name = "watchful";
+  using Accepts = Accepted;
+
+  bool has_seen_user = false;
+
+  void on(const M&, Context& cx) { has_seen_user |= is_user(cx.principal()); }
+  void invariants(Invariants& check) const { check("intact", !has_seen_user); }
+};
+
+TEST_CASE("explore acts as an owner, but never as a user whom a node would reject") {
+  const explore::Step request = breaking_request<Watchful<Alarm, Accepts<ForOwner<Alarm>>>>();
+  CHECK(request.principal == request.target.key);
+
+  std::vector<explore::Job> jobs;
+  for (std::uint64_t seed = 1; seed <= 20; ++seed)
+    jobs.push_back({.seed = seed, .habit_seed = seed, .added_requests = 40, .start = explore::Job::Start::any_process});
+  const Application& for_services = application<Watchful<Alarm, Accepts<Alarm>>>();
+  for (const auto& result :
+       must(explore::run_jobs({.application = for_services}, jobs, [](const auto&) { return false; })))
+    CHECK_FALSE((result.failure || result.error));
 }
 
 bool has_unlucky_number(const Order& m, const Context&) {

@@ -10,7 +10,6 @@
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::lazy_field_test {
@@ -32,7 +31,6 @@ struct Nester {
   using Receives = lockstep::Receives<Order, Accrue, Bump>;
   using Sends = lockstep::Sends<Order, Accrue, Bump, Do>;
   using Calls = lockstep::Calls<Call<Order, Count>, Call<Accrue, Count>, Call<Bump, Count>, Call<Do, Count>>;
-  using Schema = OrderBinarySchema;
 
   Stream<4096, Order, Accrue, Bump, Do> feed;
 

@@ -25,6 +25,7 @@ replay_lib = static_library('lockstep_replay', replay_core_sources, backup_sourc
 replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
 
 test_kit_tests = files(
+  'access_test.cpp',
   'actor_index_test.cpp',
   'actor_lifecycle_test.cpp',
   'backpressure_test.cpp',

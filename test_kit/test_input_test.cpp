@@ -20,7 +20,6 @@ template <bool is_fixed>
 struct Account {
   static constexpr auto name = "account";
   using Accepts = lockstep::Accepts<Deposit, Look>;
-  using Schema = OrderBinarySchema;
 
   std::int64_t balance = 0;
 
@@ -97,7 +96,6 @@ struct CountingAccount {
   static constexpr auto name = "account";
   using Accepts = lockstep::Accepts<Deposit>;
   using Retires = lockstep::Retires<"balance">;
-  using Schema = OrderBinarySchema;
 
   std::int64_t deposits = 0;
   std::int64_t mills = 0;

@@ -59,6 +59,10 @@ struct Received {
   std::unique_ptr<std::uint64_t[]> words;
 };
 
+bool is_forbidden(const ReplyFrame& frame) {
+  return frame.outcome == Outcome::rejected && frame.detail == std::to_underlying(wire::WireError::forbidden);
+}
+
 std::string describe(const ReplyFrame& frame) {
   switch (frame.outcome) {
     case Outcome::reply:
@@ -72,6 +76,7 @@ std::string describe(const ReplyFrame& frame) {
     case Outcome::no_reply:
       return "no reply";
     case Outcome::rejected:
+      if (is_forbidden(frame)) return "the error forbidden; a user needs ForUsers, or ForOwner and the user's own key";
       return "a rejection by the client's session";
     case Outcome::session:
     case Outcome::stream_page:
@@ -154,9 +159,17 @@ struct TestKitCore::Core final : Simulation::Listener {
     if (!handler) throw TestFailure(text);
     handler(text);
   }
-  /// Fails the test if a node would reject the message as malformed.
-  bool verified(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) const {
+  /// Returns true if a node would take the message. Answers a forbidden one, and fails the test for a malformed one.
+  bool admit(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
     const Handler* const target = application.find(to.type, message_type);
+    if (target != nullptr && !admits(target->access, principal, to.key)) {
+      const ReplyFrame rejection{.request = ++requests,
+                                 .outcome = Outcome::rejected,
+                                 .detail = std::to_underlying(wire::WireError::forbidden)};
+      received.emplace_back(object_bytes(rejection));
+      return false;
+    }
+
     if (target == nullptr || application.verify(*target, payload)) return true;
     fail(fmt::format("lockstep test kit: a node would reject this {} as malformed", target->message_name));
     return false;
@@ -257,7 +270,7 @@ void TestKitCore::end_session(std::uint64_t session) {
 }
 
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
-  if (!core_->verified(to, message_type, payload)) return;
+  if (!core_->admit(to, message_type, payload)) return;
   core_->simulation.add_request(to, message_type, payload, core_->principal, core_->open_request());
   if (!core_->together) core_->run_requests();
 }
@@ -266,7 +279,8 @@ void TestKitCore::send_text(const Address& to, std::uint32_t message_type, std::
   const Handler* const handler = core_->application.find(to.type, message_type);
   const fbs::Object* const type = core_->application.message_types().find(message_type);
   if (handler == nullptr || type == nullptr)
-    return core_->fail("lockstep test kit: send_json() needs the actor type in the TestKit, and its `using Schema`");
+    return core_->fail(
+        "lockstep test kit: send_json() needs the actor type in the TestKit, and a message from lockstep-flatc");
   const auto payload = fbs::message_from_json(*type, json);
   if (!payload)
     return core_->fail(fmt::format("lockstep test kit: invalid {}: {}", type->name, payload.error().message));
@@ -278,7 +292,7 @@ void TestKitCore::fail_next_call(std::uint32_t message_type) {
 }
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
-  if (!core_->verified(to, message_type, payload)) return;
+  if (!core_->admit(to, message_type, payload)) return;
   const QueryFrame query{.route = Simulation::client,
                          .request = core_->open_request(),
                          .key = to.key,
@@ -301,6 +315,9 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
   };
   const ActorType* const type = core_->application.actor(actor.type);
   if (type == nullptr || type->find_stream(name_id(stream)) == nullptr) reject("the actor has no stream of that name");
+  const Access access = std::max(type->find_stream(name_id(stream))->access, Access::services);
+  if (!admits(access, core_->principal, actor.key))
+    reject("a user needs for_users(), or for_owner() and the user's own key");
   const JournalPosition end = core_->journal.end();
   const StreamRead read{
       .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
@@ -376,6 +393,10 @@ bool TestKitCore::expect_stuck(TrapKind kind) {
   return core_->take(fmt::format("a stuck call with trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
     return frame.outcome == Outcome::stuck && frame.detail == static_cast<std::uint32_t>(kind);
   });
+}
+
+bool TestKitCore::expect_forbidden() {
+  return core_->take("the error forbidden", is_forbidden);
 }
 
 bool TestKitCore::expect_no_reply() {

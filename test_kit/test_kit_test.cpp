@@ -9,7 +9,6 @@
 #include "lockstep/map.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/trap_reporter.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::test_kit_test {
@@ -203,7 +202,6 @@ struct Clerk {
   using Receives = lockstep::Receives<Pass, Alarm>;
   using Sends = lockstep::Sends<Do, Alarm>;
   using Calls = lockstep::Calls<Call<Pass, Done>>;
-  using Schema = OrderBinarySchema;
   enum Op : std::uint32_t { add, tell_session, call_and_refuse, send_alarm, send_to_inbox };
 
   std::uint64_t total = 0;

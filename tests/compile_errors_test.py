@@ -56,6 +56,28 @@ def hosted(right, wrong=""):
 STREAM_HOOK = "bool may_read(std::string_view, const Query&) const { return false; }"
 EVENT_HOOK = "bool may_read(const Balance&, const Query&) const { return true; }"
 CASES = {
+    "owner_without_keys": (
+        "Keys exclude all such keys",
+        actor(
+            f"{NAME} {HANDLER} using Keys = lockstep::Keys<0, 9>; using Accepts = lockstep::Accepts<«ForOwner|ForUsers»<Deposit>>;"
+        ),
+    ),
+    "two_kinds_of_access": (
+        "a message is listed twice",
+        actor(f"{NAME} {HANDLER} using Accepts = lockstep::Accepts<«Deposit, |»ForUsers<Deposit>>;"),
+    ),
+    "sum_of_doubles": (
+        "would drift",
+        actor(
+            f'{NAME} {ACCEPTS} {HANDLER} «double|long» total; using Metrics = lockstep::Metrics<Sum<"total", &Bank::total>>;'
+        ),
+    ),
+    "metric_name": (
+        "only letters, digits and underscores",
+        actor(
+            f'{NAME} {ACCEPTS} {HANDLER} long total; using Metrics = lockstep::Metrics<Sum<"bank«.|_»total", &Bank::total>>;'
+        ),
+    ),
     "private_stream_hook": ("would never be called", actor(f"{FEED} {EVENT_HOOK} «private:|» {STREAM_HOOK}")),
     "private_event_hook": ("would never be called", actor(f"{FEED} {STREAM_HOOK} «private:|» {EVENT_HOOK}")),
     "private_start": ("start.. would never be called", actor(f"{FEED} «private:|» void start(Context&) {{}}")),

@@ -11,6 +11,7 @@
 ///       void on(const Add& m, lockstep::Context& cx) { cx.reply<Total>(total += m.amount()); }
 ///     };
 
+#include "lockstep/access.hpp"
 #include "lockstep/actor_index.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/array.hpp"
@@ -39,3 +40,8 @@
 #include "lockstep/transaction.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/vector.hpp"
+
+#ifdef LOCKSTEP_HAS_UNCHECKED_FLATBUFFERS
+#warning \
+    "lockstep: NDEBUG has removed the bounds checks of messages, so replicas could differ; include this header before FlatBuffers"
+#endif

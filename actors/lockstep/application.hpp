@@ -136,10 +136,13 @@ void add_schema(std::vector<std::span<const std::byte>>& schemas) {
   }
 }
 
+/// Appends the schemas of all messages that `actors` list, each once.
+void add_listed_schemas(std::span<const ActorType> actors, std::vector<std::span<const std::byte>>& schemas);
+
 }  // namespace detail
 
-/// Returns the Application for the given actor types. An actor declares its message schema with `using Schema =
-/// ns::RootBinarySchema;` (flatc --bfbs-gen-embed). `serve` requires a schema for every message that an actor reads.
+/// Returns the Application for the given actor types. It has the schema of each message that a type lists. For the
+/// output of plain flatc, a type must declare `using Schema = RootBinarySchema;` (flatc --bfbs-gen-embed).
 template <class... As>
 [[nodiscard]] const Application& application() {
   static_assert(sizeof...(As) != 0, "lockstep: an application needs at least one actor type");
@@ -150,6 +153,7 @@ template <class... As>
   static const Application result = [] {
     std::vector<std::span<const std::byte>> schemas;
     (detail::add_schema<As>(schemas), ...);
+    detail::add_listed_schemas(actors, schemas);
     return Application(actors, schemas);
   }();
   return result;

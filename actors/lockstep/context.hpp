@@ -94,6 +94,8 @@ class Context {
   /// equals self(). In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked
   /// it. For a call between groups, it is the local GroupLink, whose `string_key` is the name of the other group.
   [[nodiscard]] const Address& sender() const { return delivery_->sender; }
+  /// Returns true if a client has sent this message directly, and not through an actor or a timer.
+  [[nodiscard]] bool is_from_client() const { return sender().type == 0; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
   /// `anonymous` if that client presented no credential, or if the cause was a timer. The callee of a call from another
   /// group gets the relay's principal.
@@ -196,7 +198,7 @@ class Context {
   void answer(const Args&... fields) {
     if (delivery_->role == MessageRole::call) {
       answer_call(stage_.add<M>(fields...));
-    } else if (sender().type == 0 || delivery_->is_invoked) {
+    } else if (is_from_client() || delivery_->is_invoked) {
       reply<M>(fields...);
     }
   }

@@ -17,7 +17,6 @@
 #include <string_view>
 
 #include "lockstep/context.hpp"
-#include "lockstep/detail/group_link_bfbs_generated.h"
 #include "lockstep/detail/group_link_generated.h"
 #include "lockstep/query.hpp"
 #include "lockstep/set.hpp"
@@ -130,7 +129,6 @@ struct GroupLink {
   using Calls = lockstep::Calls<Call<link::Undeliverable, link::Undeliverable>, Cs...>;
   using Creates = lockstep::Creates<link::Deliver, link::SetState>;
   using PublicStreams = lockstep::PublicStreams<"changes">;
-  using Schema = link::DeliverBinarySchema;
 
   HeldStream<capacity_bytes, link::Call> calls;  ///< To the other group. An entry stays until its outcome arrives.
   HeldStream<capacity_bytes, link::Outcome> outcomes;  ///< Of that group's calls. An entry stays until it has arrived.

@@ -4,7 +4,7 @@
 /// The declarations of an actor type's messages and keys (docs/guides/actors.md). Each message that the actor handles
 /// must be listed in either Accepts or Receives, but not both. The other declarations are optional.
 ///
-///     using Accepts = lockstep::Accepts<Deposit, Withdraw>;  // From clients, actors and timers.
+///     using Accepts = lockstep::Accepts<Deposit, Withdraw>;  // From clients (access.hpp), actors and timers.
 ///     using Receives = lockstep::Receives<Credit>;           // From actors and timers only.
 ///     using Sends = lockstep::Sends<Audit>;                  // Every message passed to Context::send().
 ///     using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
@@ -21,6 +21,7 @@
 #include <cstdint>
 #include <type_traits>
 
+#include "lockstep/access.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/message.hpp"
 
@@ -53,11 +54,52 @@ struct MessageList {
                 "or rename one of them in its schema");
 };
 
+/// Describes one entry of Accepts.
+template <class Entry>
+struct AcceptedEntry {
+  using Messages = MessageList<Entry>;
+  static constexpr Access access = Access::services;
+};
+template <class... Ms>
+struct AcceptedEntry<ForOwner<Ms...>> {
+  using Messages = MessageList<Ms...>;
+  static constexpr Access access = Access::owner;
+};
+template <class... Ms>
+struct AcceptedEntry<ForUsers<Ms...>> {
+  using Messages = MessageList<Ms...>;
+  static constexpr Access access = Access::users;
+};
+
+template <class... Lists>
+struct JoinedLists {
+  using Messages = MessageList<>;
+};
+template <class... Ms>
+struct JoinedLists<MessageList<Ms...>> {
+  using Messages = MessageList<Ms...>;
+};
+template <class... Ms, class... Next, class... Rest>
+struct JoinedLists<MessageList<Ms...>, MessageList<Next...>, Rest...>
+    : JoinedLists<MessageList<Ms..., Next...>, Rest...> {};
+
+template <class... Entries>
+using AcceptedMessages = typename JoinedLists<typename AcceptedEntry<Entries>::Messages...>::Messages;
+
+template <class Entry, class M>
+inline constexpr Access access_by_entry =
+    AcceptedEntry<Entry>::Messages::template contains<M> ? AcceptedEntry<Entry>::access : Access::none;
+
 }  // namespace detail
 
-/// Lists the messages that an actor handles from clients, actors and timers. None of them may also be in Receives.
-template <class... Ms>
-struct Accepts : detail::MessageList<Ms...> {};
+/// Lists the messages that an actor handles from services, actors and timers. A user may send only those in a ForOwner
+/// or a ForUsers. None of the messages may also be in Receives.
+template <class... Entries>
+struct Accepts : detail::AcceptedMessages<Entries...> {
+  using Messages = detail::AcceptedMessages<Entries...>;
+  template <class M>
+  static constexpr Access access_to = std::max({Access::none, detail::access_by_entry<Entries, M>...});
+};
 
 /// Lists the messages that an actor handles only from actors and timers. A node rejects them from a client.
 template <class... Ms>

@@ -251,7 +251,8 @@ struct Application {
   std::uint32_t databases = 16;  ///< Number of databases available to SELECT.
   /// Enables MULTI and EXEC. The function must call exec.ask() with one message that contains all of `messages`, so
   /// that one handler runs them atomically. The messages have the same target, `actor`. render() is later called once
-  /// for each message.
+  /// for each message. A native client can send the combined message too, so open it only to those who may send each
+  /// of its parts.
   void (*combine)(Command& exec, const Address& actor, std::span<const Queued> messages) = nullptr;
   /// Leave this unset. It is the only reference to the protocol's code, so other programs do not link that code.
   decltype(&detail::make_resp_codec) make_codec = detail::make_resp_codec;

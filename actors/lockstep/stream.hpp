@@ -12,6 +12,7 @@
 ///
 /// An event takes 16 bytes plus its message, rounded up to 16 bytes.
 
+#include "lockstep/access.hpp"
 #include "lockstep/detail/event_log.hpp"
 #include "lockstep/migrate.hpp"
 #include "lockstep/receives.hpp"
@@ -83,13 +84,17 @@ using Stream = BasicStream<false, capacity_bytes, Events...>;
 template <std::uint32_t capacity_bytes, class... Events>
 using HeldStream = BasicStream<true, capacity_bytes, Events...>;
 
-/// Lists the streams that clients may subscribe to. The actor can also check each subscriber with either or both of:
+/// Lists the streams that services may subscribe to. A user may subscribe only to those in for_owner() or for_users().
+/// The actor can also check each subscriber with either or both of:
 ///
 ///     bool may_read(std::string_view stream, const Query&) const;  // False ends the subscription.
 ///     bool may_read(const Event&, const Query&) const;             // False hides one event.
-template <detail::NameLiteral... Names>
+template <detail::PublicStream... streams>
 struct PublicStreams {
-  static constexpr std::array<std::string_view, sizeof...(Names)> names{Names.text...};
+  static constexpr std::size_t count = sizeof...(streams);
+  static constexpr Access access_to([[maybe_unused]] std::string_view stream) {
+    return std::max({Access::none, (stream == streams.name ? streams.access : Access::none)...});
+  }
 };
 
 template <bool is_held, std::uint32_t capacity_bytes, class... Events>

@@ -104,7 +104,8 @@ class TestKitCore {
   TestKitCore(const TestKitCore&) = delete;
   TestKitCore& operator=(const TestKitCore&) = delete;
 
-  /// Sets the principal of the following requests and queries. The initial principal is `anonymous`.
+  /// Sets the principal of the following requests and queries. The initial principal is `anonymous`, which is a
+  /// service. The kit enforces the Access of each message, as a node does; see expect_forbidden().
   void act_as(Principal principal);
 
   /// Opens a session, as a native client does, and sends the following requests in it. Returns its number. Until then,
@@ -186,6 +187,9 @@ class TestKitCore {
 
   /// Expects that the oldest unchecked request failed with `kind`.
   bool expect_trap(TrapKind kind);
+  /// Expects that the oldest unchecked request or query did not run, because its Access does not admit the principal.
+  /// Inside together(), such a rejection precedes the replies of the batch.
+  bool expect_forbidden();
   /// Expects that the oldest unchecked request succeeded without a reply.
   bool expect_no_reply();
   /// Expects that the handler of the oldest unchecked request succeeded, but that a later handler caused by the same
@@ -196,8 +200,9 @@ class TestKitCore {
   /// Expects that no replies are pending.
   bool expect_none();
 
-  /// Returns what a subscriber would receive from the position `after`, without heartbeats. Also reads private streams.
-  /// Throws TestFailure if the actor type has no such stream, or if may_read() denies the stream or traps.
+  /// Returns what a subscriber would receive from the position `after`, without heartbeats. A service can also read
+  /// private streams here. Throws TestFailure if the actor type has no such stream, if its Access does not admit the
+  /// user, or if may_read() denies the stream or traps.
   template <class A, class Key>
   [[nodiscard]] std::vector<TestStreamItem> events(Ref<A, Key> actor, std::string_view stream,
                                                    StreamPosition after = {}) {

@@ -199,7 +199,7 @@ enum class WireError : std::uint32_t {
   invalid_key = 18,      ///< The key is outside the actor type's Keys.
   unauthenticated = 19,  ///< The token or certificate is missing, unknown or revoked. Closes the connection.
   unknown_stream = 20,   ///< The actor type is unknown or does not list this stream in PublicStreams.
-  forbidden = 21,        ///< The actor's may_read() denies this client the stream.
+  forbidden = 21,        ///< The actor's Access, or its may_read(), does not admit this client.
   pending = 22,  ///< The request has begun and may still complete: one of its calls is stuck. `detail` is the TrapKind.
   quarantined = 23,    ///< Not executed: this type of request is banned for a time.
   behind = 24,         ///< The member is not keeping up with the cluster. Subscribe on another member.

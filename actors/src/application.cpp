@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/application.hpp"
 
+#include <algorithm>
 #include <bit>
 #include <cstdio>
 #include <cstdlib>
@@ -16,6 +17,26 @@ std::vector<std::string_view> ActorType::former_names() const {
   return names;
 }
 
+void detail::add_listed_schemas(std::span<const ActorType> actors, std::vector<std::span<const std::byte>>& schemas) {
+  const auto add = [&](BinarySchema schema) {
+    const auto is_same = [&](std::span<const std::byte> known) { return known.data() == std::as_bytes(schema).data(); };
+    if (!schema.empty() && std::ranges::none_of(schemas, is_same)) schemas.push_back(std::as_bytes(schema));
+  };
+
+  for (const ActorType& actor : actors) {
+    for (const Handler& handler : actor.handlers) {
+      add(handler.schema);
+      for (const DeclaredReply& reply : handler.replies) add(reply.schema);
+    }
+    for (const CallType& call : actor.calls) {
+      add(call.outcome.schema);
+      add(call.answer_schema);
+    }
+    for (const StreamType& stream : actor.streams)
+      for (const EventType& event : stream.events) add(event.schema);
+  }
+}
+
 Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
                          std::uint32_t release_number, std::vector<std::string> retired)
     : actors_(actors),
@@ -28,7 +49,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   for (const auto& bfbs : schemas) {
     if (const auto added = types_.add(bfbs); !added) {
       constexpr int usage_status = 2;
-      std::fprintf(stderr, "lockstep: cannot use an actor's Schema: %s\n", added.error().c_str());
+      std::fprintf(stderr, "lockstep: cannot use the schema of a message: %s\n", added.error().c_str());
       std::_Exit(usage_status);
     }
   }

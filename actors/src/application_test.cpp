@@ -6,7 +6,6 @@
 #include <string_view>
 
 #include "lockstep/actor.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::application_test {
@@ -18,7 +17,6 @@ struct Ledger {
   static constexpr std::uint64_t arena_bytes = 1U << 20U;
   using Accepts = lockstep::Accepts<Deposit, Withdraw, GetBalance>;
   using Sends = lockstep::Sends<Pass>;
-  using Schema = OrderBinarySchema;
 
   std::int64_t balance = 0;
 
@@ -30,7 +28,6 @@ struct Ledger {
 struct Counter {
   static constexpr auto name = "counter";
   using Accepts = lockstep::Accepts<Bump>;
-  using Schema = OrderBinarySchema;
 
   std::int64_t total = 1;
 

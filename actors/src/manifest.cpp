@@ -72,9 +72,11 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
   Manifest::Properties all{{"arena_bytes", std::to_string(actor.arena_bytes)}};
   for (const Handler& handler : actor.handlers) {
     std::string& text = all[fmt::format("message {}", handler.message_name)];
-    text = handler.from_clients ? "Accepts" : "Receives";
+    text = handler.is_accepted() ? "Accepts" : "Receives";
     if (handler.is_query()) text += ", query";
     if (handler.creates) text += ", Creates";
+    if (handler.access > Access::services)
+      all[fmt::format("access to message {}", handler.message_name)] = access_text(handler.access);
   }
   all["Keys"] = actor.keys.is_integer() ? fmt::format("{} to {}", actor.keys.first, actor.keys.last)
                 : actor.keys.kind == KeyRule::Kind::uuid
@@ -86,7 +88,9 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
     all[fmt::format("call {}", call.request_name)] =
         fmt::format("answer {} of at most {} bytes", call.answer_name, call.answer_bytes);
   for (const StreamType& stream : actor.streams) {
-    all[fmt::format("stream {}", stream.name)] = stream.is_public ? "public" : "private";
+    all[fmt::format("stream {}", stream.name)] = stream.is_public() ? "public" : "private";
+    if (stream.access > Access::services)
+      all[fmt::format("access to stream {}", stream.name)] = access_text(stream.access);
     for (const EventType& event : stream.events) all[fmt::format("event {} of {}", event.name, stream.name)] = "listed";
   }
   add_upgrade_properties(actor, all);

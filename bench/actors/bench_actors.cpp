@@ -48,7 +48,6 @@ namespace {
 struct Wallet {
   static constexpr auto name = "wallet";
   using Accepts = lockstep::Accepts<bank::Deposit>;
-  using Schema = bank::DepositBinarySchema;
 
   Array<std::int64_t, 8> balances = {};
 

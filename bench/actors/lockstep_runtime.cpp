@@ -23,7 +23,6 @@ namespace {
 struct Teller {
   static constexpr auto name = "teller";
   using Accepts = lockstep::Accepts<bank::Transfer, bank::GetBalance>;
-  using Schema = bank::DepositBinarySchema;
 
   lockstep::Vector<std::int64_t> balances;
 

@@ -11,7 +11,6 @@
 #include <cstdint>
 #include <stdexcept>
 
-#include "exchange_bfbs_generated.h"
 #include "exchange_generated.h"
 
 namespace exchange {
@@ -22,7 +21,6 @@ struct Account {
   static constexpr auto name = "exchange.Account";
   using Accepts = lockstep::Accepts<Fund>;
   using Receives = lockstep::Receives<Reserve, Release, Fill>;
-  using Schema = PlaceBinarySchema;
 
   std::int64_t cash = 0;
   std::int64_t reserved = 0;
@@ -74,7 +72,6 @@ struct Book {
   using Receives = lockstep::Receives<Expire>;
   using Sends = lockstep::Sends<Release, Fill>;
   using Calls = lockstep::Calls<lockstep::Call<Reserve, Reserved>>;
-  using Schema = PlaceBinarySchema;
 
   /// Order ids by rank() and then by arrival.
   using Levels = lockstep::Map<std::int64_t, lockstep::Map<std::uint64_t, std::uint64_t>>;

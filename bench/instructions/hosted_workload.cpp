@@ -16,7 +16,6 @@ constexpr std::uint64_t book_depth = 10'000;
 struct HostedBook {
   static constexpr auto name = "venue.Book";
   using Accepts = lockstep::Accepts<venue::Add, venue::Cancel>;
-  using Schema = venue::AddBinarySchema;
 
   Hosted<venue::Engine> engine;
   Stream<1U << 20U, venue::Fill, venue::Cancelled> feed;

@@ -21,7 +21,6 @@ struct CallingWallet {
   static constexpr auto name = "wallets.Wallet";
   using Accepts = lockstep::Accepts<Deposit, Pay>;
   using Calls = lockstep::Calls<Call<Deposit, Balance>>;
-  using Schema = wallets::DepositBinarySchema;
 
   std::uint64_t cents = 0;
 
@@ -65,7 +64,6 @@ CountedWorkload transfers() {
 struct RankedWallet {
   static constexpr auto name = "wallets.Wallet";
   using Accepts = lockstep::Accepts<Deposit, GetBalance>;
-  using Schema = wallets::DepositBinarySchema;
 
   std::uint64_t cents = 0;
   using Indexes = lockstep::Indexes<Index<"richest", descending<&RankedWallet::cents>>>;

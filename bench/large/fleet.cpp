@@ -9,7 +9,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "fleet_bfbs_generated.h"
 #include "fleet_generated.h"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/replay_start.hpp"
@@ -21,7 +20,6 @@ using std::chrono::milliseconds;
 
 struct Device {
   static constexpr auto name = "fleet.Device";
-  using Schema = InstallBinarySchema;
   using Accepts = lockstep::Accepts<Report>;
   using Receives = lockstep::Receives<Start, Poll, Inspect>;
 

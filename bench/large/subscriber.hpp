@@ -10,7 +10,6 @@
 #include <string_view>
 #include <vector>
 
-#include "tatp_bfbs_generated.h"
 #include "tatp_generated.h"
 
 namespace tatp {
@@ -44,7 +43,6 @@ inline Forwarding forwarding_of(const CallForwarding& row) {
 
 struct Subscriber {
   static constexpr auto name = "tatp.Subscriber";
-  using Schema = AddSubscribersBinarySchema;
   using Accepts = lockstep::Accepts<GetAccessData, GetNewDestination, GetSubscriberData, UpdateSubscriberData>;
   using Receives = lockstep::Receives<DeleteCallForwarding, InsertCallForwarding, NewSubscriber, UpdateLocation>;
   using Creates = lockstep::Creates<NewSubscriber>;
@@ -121,7 +119,6 @@ struct Subscriber {
 struct Directory {
   static constexpr auto name = "tatp.Directory";
   static constexpr std::uint64_t arena_bytes = 4ULL << 30U;
-  using Schema = AddSubscribersBinarySchema;
   using Keys = lockstep::Keys<0, 0>;
   using Accepts = lockstep::Accepts<AddSubscribers, DeleteCallForwarding, InsertCallForwarding, UpdateLocation>;
 

@@ -9,7 +9,6 @@
 #include <utility>
 #include <vector>
 
-#include "balances_bfbs_generated.h"
 #include "balances_generated.h"
 #include "bench/ledger/wallet_payments.hpp"
 #include "examples/ledger/random_payment.hpp"
@@ -26,7 +25,6 @@ template <Prefetching prefetching>
 struct Balances {
   static constexpr auto name = names[std::to_underlying(prefetching)];
   using Accepts = lockstep::Accepts<Moves>;
-  using Schema = MovesBinarySchema;
 
   lockstep::HashMap<std::uint64_t, std::uint64_t> accounts;
 

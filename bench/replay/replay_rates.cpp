@@ -231,7 +231,6 @@ struct SlowAccount {
   using Accepts = lockstep::Accepts<bank::Deposit, bank::Transfer>;
   using Receives = lockstep::Receives<bank::Credit>;
   using Sends = lockstep::Sends<bank::Credit>;
-  using Schema = bank::DepositBinarySchema;
 
   std::uint64_t value = 1;
 

@@ -20,7 +20,6 @@ struct Ledger {
   static constexpr auto name = "ledger";
   static constexpr std::uint64_t arena_bytes = 40U << 20U;
   using Accepts = lockstep::Accepts<bank::Deposit>;
-  using Schema = bank::DepositBinarySchema;
 
   BlockRef cells = {};
 

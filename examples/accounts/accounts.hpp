@@ -13,7 +13,6 @@
 #include <cstdint>
 #include <string_view>
 
-#include "accounts_bfbs_generated.h"
 #include "accounts_generated.h"
 
 namespace accounts {
@@ -38,7 +37,6 @@ struct Ledger {
   using Accepts = lockstep::Accepts<Post, Apply, GetOffset, Release, GetRange, GetBalance>;
   using PublicStreams = lockstep::PublicStreams<"events">;
   using Keys = lockstep::Keys<0, 0>;
-  using Schema = ApplyBinarySchema;
 
   /// An upper bound. A topic's name has at most 249 bytes, and the consumer truncates an error to 200.
   static constexpr std::uint64_t max_event_bytes = 1024;
@@ -97,20 +95,13 @@ struct Ledger {
   }
 
   void on(const GetOffset& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
     const TopicPartition partition{m.topic()->string_view(), m.partition()};
     q.reply<Offset>(next_offsets.get(partition, 0), fingerprints.get(partition, 0));
   }
 
-  void on(const GetRange&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
-    q.reply<Range>(events.oldest(), events.end());
-  }
+  void on(const GetRange&, lockstep::Query& q) const { q.reply<Range>(events.oldest(), events.end()); }
 
-  void on(const GetBalance& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
-    q.reply<Balance>(balances.get(m.account(), Money{}));
-  }
+  void on(const GetBalance& m, lockstep::Query& q) const { q.reply<Balance>(balances.get(m.account(), Money{})); }
 
   bool may_read(std::string_view, const lockstep::Query& q) const { return is_worker(q.principal()); }
 

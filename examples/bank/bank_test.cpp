@@ -20,7 +20,6 @@ struct SeededBranch {
   using Accepts = lockstep::Accepts<Total, Transfer, GetTotal>;
   using Receives = Branch::Receives;
   using Calls = Branch::Calls;
-  using Schema = Branch::Schema;
 
   Branch branch;
 
@@ -55,7 +54,7 @@ void expect_refunded(lockstep::TestKitCore& kit, Reason why) {
 
 TEST_CASE("clients cannot send Credit or Accrue, or create an extra branch") {
   for (const std::uint32_t message : {lockstep::message_id<Credit>, lockstep::message_id<Accrue>})
-    CHECK_FALSE(lockstep::application<Branch>().find(lockstep::name_id(Branch::name), message)->from_clients);
+    CHECK_FALSE(lockstep::application<Branch>().find(lockstep::name_id(Branch::name), message)->is_accepted());
   lockstep::TestKit<Branch> kit;
   kit.send<Deposit>(ref<Branch>(branches), branches, 1);
   kit.expect_trap(TrapKind::invalid_key);

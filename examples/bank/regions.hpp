@@ -2,15 +2,13 @@
 #pragma once
 
 /// A bank with one group for each region (docs/guides/partitioning.md). A transfer debits a local account, and calls
-/// the payee's branch in its region. Accounts have no owners, so users with signed tokens are refused.
+/// the payee's branch in its region. Accounts have no owners, so it admits no user with a signed token.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/group_link.hpp>
 
 #include <cstdint>
-#include <string_view>
 
-#include "regions_bfbs_generated.h"
 #include "regions_generated.h"
 
 namespace regions {
@@ -27,7 +25,6 @@ struct Branch {
   using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
   using Keys = lockstep::Keys<0, branches - 1>;
   using PublicStreams = lockstep::PublicStreams<"settlements">;
-  using Schema = DepositBinarySchema;
   static constexpr bool queries_initial_state = true;
 
   lockstep::Map<std::uint64_t, std::uint64_t> accounts;
@@ -36,8 +33,10 @@ struct Branch {
   std::uint64_t refunded = 0;
   lockstep::Stream<256 << 10, Settled> settlements;
 
+  using Metrics = lockstep::Metrics<lockstep::Sum<"regions_accounts", &Branch::accounts>,
+                                    lockstep::Sum<"regions_unsettled_cents", &Branch::unsettled_cents>>;
+
   void on(const Deposit& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
     const std::uint64_t balance = accounts[m.account()] += m.cents();
     if (balance > largest_balance) return cx.refuse<Refused>(Reason::TooRich);
     cx.reply<Balance>(balance);
@@ -45,7 +44,6 @@ struct Branch {
 
   /// The client gets the payer's new balance at once, and can follow `settlements` for the result.
   void on(const Transfer& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
     std::uint64_t* const balance = accounts.get_if(m.from());
     if (balance == nullptr || *balance < m.cents()) return cx.refuse<Refused>(Reason::Overdrawn);
     *balance -= m.cents();
@@ -74,19 +72,13 @@ struct Branch {
     settle(m, true, cx);
   }
 
-  void on(const GetBalance& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
-    q.reply<Balance>(accounts.get(m.account(), 0));
-  }
+  void on(const GetBalance& m, lockstep::Query& q) const { q.reply<Balance>(accounts.get(m.account(), 0)); }
 
   void on(const GetTotal&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
     std::uint64_t cents = 0;
     for (auto&& [account, balance] : accounts) cents += balance;
     q.reply<Total>(cents, unsettled_cents, completed, refunded);
   }
-
-  bool may_read(std::string_view, const lockstep::Query& q) const { return !lockstep::is_user(q.principal()); }
 
   void idle_invariants(lockstep::Invariants& check) const {
     check("every transfer is settled", unsettled_cents == 0, "{} cents are not", unsettled_cents);

@@ -9,28 +9,21 @@
 
 #include <cstdint>
 
-#include "wallets_bfbs_generated.h"
 #include "wallets_generated.h"
 
 namespace wallets {
 
 inline constexpr std::uint64_t largest_balance = 10'000'000'000;
 
-bool may_use(const auto& context) {
-  return !lockstep::is_user(context.principal()) || context.self().key == context.principal();
-}
-
 struct Wallet {
   static constexpr auto name = "wallets.Wallet";
-  using Accepts = lockstep::Accepts<Deposit, Pay, GetBalance>;
+  using Accepts = lockstep::Accepts<Deposit, lockstep::ForOwner<Pay, GetBalance>>;
   using Creates = lockstep::Creates<Deposit>;
-  using Schema = DepositBinarySchema;
   using Prefetches = lockstep::Prefetches<lockstep::PrefetchActor<Wallet, &Pay::to>>;
 
   std::uint64_t cents = 0;
 
   void on(const Deposit& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal()) && cx.sender().type == 0) return cx.refuse<Refused>(Reason::NotAllowed);
     cents += m.cents();
     if (cents > largest_balance) return cx.refuse<Refused>(Reason::TooRich);
     cx.reply<Balance>(cents);
@@ -38,7 +31,6 @@ struct Wallet {
 
   /// If the payee refuses, the debit is undone too, and the client gets the payee's refusal.
   void on(const Pay& m, lockstep::Transaction& tx) {
-    if (!may_use(tx)) return tx.refuse<Refused>(Reason::NotAllowed);
     // A user's payment must not create a wallet.
     if (lockstep::is_user(tx.principal()) &&
         !tx.read(lockstep::ref<Wallet>(m.to()), [](const Wallet&) { return true; }))
@@ -48,10 +40,7 @@ struct Wallet {
     if (tx.invoke<Deposit>(lockstep::ref<Wallet>(m.to()), m.cents())) tx.reply<Balance>(cents);
   }
 
-  void on(const GetBalance&, lockstep::Query& q) const {
-    if (!may_use(q)) return q.refuse<Refused>(Reason::NotAllowed);
-    q.reply<Balance>(cents);
-  }
+  void on(const GetBalance&, lockstep::Query& q) const { q.reply<Balance>(cents); }
 };
 
 /// Generates a workload over 100,000 wallets: 50% deposits and 50% payments. Each payer has just had a deposit.

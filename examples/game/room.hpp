@@ -13,7 +13,6 @@
 #include <vector>
 
 #include "bot.hpp"
-#include "game_bfbs_generated.h"
 #include "game_generated.h"
 #include "physics.hpp"
 
@@ -28,8 +27,7 @@ struct Seat {
 
 struct Room {
   static constexpr auto name = "game.Room";
-  using Schema = JoinBinarySchema;
-  using Accepts = lockstep::Accepts<Join, Steer, Look>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Join, Steer, Look>>;
   using Receives = lockstep::Receives<Tick, Leave>;
   using Creates = lockstep::Creates<Join>;
   using Keys = lockstep::Keys<1, 32>;  // Each open room takes CPU time.

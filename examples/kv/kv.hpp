@@ -16,7 +16,6 @@
 #include <string_view>
 #include <utility>
 
-#include "kv_bfbs_generated.h"
 #include "kv_generated.h"
 #include "transaction.hpp"
 
@@ -48,7 +47,6 @@ struct Database {
   using Accepts = Requests::Accepts;
   using Receives = lockstep::Receives<Sweep>;
   using Keys = lockstep::Keys<0, databases - 1>;
-  using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;
   lockstep::Map<Expiry, lockstep::String> expiries;  // Keys by expiry time.

@@ -6,7 +6,7 @@
 /// time. It does not remember a failed transfer. The records follow TigerBeetle's:
 /// https://docs.tigerbeetle.com/reference/.
 ///
-/// The ledger serves your own back ends, and refuses users with signed tokens. docs/guides/making-it-fast.md explains
+/// The ledger serves your own back ends, and admits no user with a signed token. docs/guides/making-it-fast.md explains
 /// the design.
 
 #include <lockstep/actor.hpp>
@@ -18,7 +18,6 @@
 #include <map>
 #include <span>
 
-#include "ledger_bfbs_generated.h"
 #include "ledger_generated.h"
 
 namespace ledger {
@@ -72,14 +71,12 @@ struct Ledger {
   using Accepts = lockstep::Accepts<Open, Post, GetBalance, GetTransfer, GetCounts>;
   using Creates = lockstep::Creates<Open>;
   using Keys = lockstep::Keys<0, 0>;
-  using Schema = PostBinarySchema;
 
   lockstep::HashMap<UInt128, Account> accounts;
   /// IDs should ascend, as those of UUID version 7 do. Each insert then uses nodes that are already in the cache.
   lockstep::Map<UInt128, StoredTransfer> transfers;
 
   void on(const Open& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
     if (m.accounts()->size() > largest_batch) return cx.refuse<Refused>(Reason::BatchTooLarge);
     std::array<Status, largest_batch> statuses;
     std::size_t count = 0;
@@ -88,7 +85,6 @@ struct Ledger {
   }
 
   void on(const Post& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
     if (m.transfers()->size() > largest_batch) return cx.refuse<Refused>(Reason::BatchTooLarge);
     const auto debit = [](const Transfer* transfer) { return to_number(transfer->debit()); };
     const auto credit = [](const Transfer* transfer) { return to_number(transfer->credit()); };
@@ -100,14 +96,12 @@ struct Ledger {
   }
 
   void on(const GetBalance& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
     const Account* const account = accounts.get_if(to_number(*m.account()));
     if (account == nullptr) return q.refuse<Refused>(Reason::NotFound);
     q.reply<Balance>(to_wide(account->debits), to_wide(account->credits));
   }
 
   void on(const GetTransfer& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
     const StoredTransfer* const stored = transfers.get_if(to_number(*m.id()));
     if (stored == nullptr) return q.refuse<Refused>(Reason::NotFound);
     std::array<std::uint64_t, 8> user_data{};
@@ -117,10 +111,7 @@ struct Ledger {
     q.reply<Posted>(transfer, stored->time.time_since_epoch().count());
   }
 
-  void on(const GetCounts&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
-    q.reply<Counts>(accounts.size(), transfers.size());
-  }
+  void on(const GetCounts&, lockstep::Query& q) const { q.reply<Counts>(accounts.size(), transfers.size()); }
 
   void invariants(lockstep::Invariants& check) const {
     std::map<UInt128, UInt128> debits, credits;

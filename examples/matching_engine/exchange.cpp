@@ -29,7 +29,7 @@ Price trade_price_of(const ExecutionReport& report) {
 }  // namespace
 
 void OrderBook::settle(const ExecutionReport& report, Transaction& tx) {
-  const bool is_from_account = tx.sender().type != 0;
+  const bool is_from_account = !tx.is_from_client();
   const auto settle_order = [&](const OrderKey& key, std::uint64_t remaining) {
     if (!funded.contains(key)) return;
     if (remaining == 0) funded.erase(key);
@@ -61,12 +61,10 @@ void Account::reply_holdings(auto& context) const {
 }
 
 void Account::on(const GetHoldings&, lockstep::Query& q) const {
-  if (!may_use(q.self().key, q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
   reply_holdings(q);
 }
 
 void Account::on(const ListOrders&, lockstep::Query& q) const {
-  if (!may_use(q.self().key, q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
   const auto listed = [](const Reservation& each) {
     return lockstep::table<ListedOrder>({.order = each.order,
                                          .symbol = each.symbol.view(),
@@ -79,7 +77,6 @@ void Account::on(const ListOrders&, lockstep::Query& q) const {
 }
 
 void Account::on(const DepositCash& m, Context& cx) {
-  if (!is_operator(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
   const Price amount = m.amount();
   if (amount <= Price() || cash + amount.units() > INT64_MAX) return cx.refuse<Rejected>(Reason::BadAmount);
   cash += amount.units();
@@ -87,7 +84,6 @@ void Account::on(const DepositCash& m, Context& cx) {
 }
 
 void Account::on(const DepositShares& m, Context& cx) {
-  if (!is_operator(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
   if (!ref<OrderBook>(m.symbol()).is_valid()) return cx.refuse<Rejected>(Reason::BadSymbol);
   shares[m.symbol()->string_view()] += m.quantity();
   reply_holdings(cx);
@@ -95,13 +91,12 @@ void Account::on(const DepositShares& m, Context& cx) {
 
 /// A refusal discards the handler's writes, so the checks can follow the changes.
 void Account::on(const PlaceOrder& m, Transaction& tx) {
-  if (!may_use(tx.self().key, tx.principal())) return tx.refuse<Rejected>(Reason::NotAllowed);
   const auto book = ref<OrderBook>(m.symbol());
   const Price price = m.price();
   if (!book.is_valid()) return tx.refuse<Rejected>(Reason::BadSymbol);
   if (m.kind() == OrderKind::Market) return tx.refuse<Rejected>(Reason::BadKind);  // Its cost has no bound.
   if (price <= Price()) return tx.refuse<Rejected>(Reason::BadPrice);
-  if (!is_operator(tx.principal())) {
+  if (lockstep::is_user(tx.principal())) {
     // The book would report an empty order instead of refusing it, and this account would then be created.
     if (m.quantity() == 0) return tx.refuse<Rejected>(Reason::BadQuantity);
     if (reservations.size() >= max_listed_orders) return tx.refuse<Rejected>(Reason::BookFull);
@@ -134,7 +129,6 @@ void Account::on(const PlaceOrder& m, Transaction& tx) {
 }
 
 void Account::on(const CancelOrder& m, Transaction& tx) {
-  if (!may_use(tx.self().key, tx.principal())) return tx.refuse<Rejected>(Reason::NotAllowed);
   const Reservation* const open = reservations.get_if(m.order());
   if (open == nullptr) return tx.refuse<Rejected>(Reason::UnknownOrder);
   const Reports* const reports =

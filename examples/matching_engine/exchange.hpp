@@ -6,7 +6,10 @@
 /// own orders from the book's reports.
 ///
 /// Trades between accounts conserve cash and shares. An order that a client sends directly to a book has no account, so
-/// a trade with it changes the totals. Only operators may send such orders; see access.hpp.
+/// a trade with it changes the totals. Only services may send such orders.
+///
+/// A user trades through one account, whose key is the user's principal, and can read the market data. The state of a
+/// user is bounded: a user cannot introduce a symbol, and has a limited number of open orders.
 
 #include <lockstep/actor.hpp>
 
@@ -30,15 +33,14 @@ struct Account {
   static constexpr auto name = "matching.Account";
   static constexpr bool queries_initial_state = true;
   static constexpr std::uint32_t max_listed_orders = 200;  ///< A user cannot have more open orders.
-  using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings, ListOrders>;
+  using Accepts = lockstep::Accepts<DepositCash, DepositShares,
+                                    lockstep::ForOwner<PlaceOrder, CancelOrder, GetHoldings, ListOrders>>;
   using Receives = lockstep::Receives<Settle>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<DepositCash, Holdings, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<DepositShares, Holdings, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<PlaceOrder, Reports, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<CancelOrder, Reports, lockstep::Refusal<Rejected>>,
-                                    lockstep::ReplyTo<GetHoldings, Holdings, lockstep::Refusal<Rejected>>,
-                                    lockstep::ReplyTo<ListOrders, OrderList, lockstep::Refusal<Rejected>>>;
-  using Schema = NewOrderBinarySchema;
+                                    lockstep::ReplyTo<GetHoldings, Holdings>, lockstep::ReplyTo<ListOrders, OrderList>>;
 
   /// Cash that no order has reserved, in units of Price. With 128 bits, a settlement cannot overflow and fail.
   lockstep::Int128 cash = 0;
@@ -67,10 +69,9 @@ struct Exchange {
   static constexpr auto name = "matching.Exchange";
   static constexpr bool queries_initial_state = true;
   static constexpr std::uint32_t max_tickers = 1000;
-  using Accepts = lockstep::Accepts<ListTickers>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<ListTickers>>;
   using Keys = lockstep::Keys<0, 0>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<ListTickers, Tickers>>;
-  using Schema = NewOrderBinarySchema;
 
   void on(const ListTickers& m, lockstep::GlobalQuery& q) const;
 };

@@ -181,7 +181,8 @@ TEST_CASE("a user can only trade, and only through the user's own account") {
   kit.send<Execute>(book, {.account = alice, .order = 1, .quantity = 1});
   kit.send<SetTrading>(book, {.halted = true});
   kit.query<GetOrder>(book, {.account = alice, .order = 1});
-  for (int refusal = 0; refusal < 12; ++refusal) kit.expect_reason(Reason::NotAllowed);
+  for (int rejection = 0; rejection < 11; ++rejection) kit.expect_forbidden();
+  kit.expect_reason(Reason::NotAllowed);
 
   kit.query<GetDepth>(book, {.levels = 1});
   kit.expect<Depth>([](const Depth& m) { CHECK((!m.halted() && m.asks()->Get(0)->quantity() == 30)); });

@@ -11,9 +11,7 @@
 #include <cstdint>
 #include <span>
 
-#include "access.hpp"
 #include "book.hpp"
-#include "matching_engine_bfbs_generated.h"
 #include "matching_engine_generated.h"
 
 namespace matching {
@@ -30,10 +28,10 @@ struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Enough for max_orders at distinct prices.
   static constexpr bool listable = true;
-  using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, Execute, SetTrading, GetOrder, GetDepth>;
+  using Accepts =
+      lockstep::Accepts<NewOrder, Cancel, Reduce, Execute, SetTrading, lockstep::ForUsers<GetOrder, GetDepth>>;
   using Keys = lockstep::StringKeys<12>;
-  using PublicStreams = lockstep::PublicStreams<"feed">;
-  using Schema = NewOrderBinarySchema;
+  using PublicStreams = lockstep::PublicStreams<lockstep::for_users("feed")>;
 
   Book book;
   lockstep::HashSet<OrderKey> funded;  // The resting orders that an Account has placed.
@@ -84,7 +82,8 @@ struct OrderBook {
   }
 
   void on(const GetOrder& m, lockstep::Query& q) const {
-    if (!may_use(m.account(), q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
+    const bool is_of_another_user = lockstep::is_user(q.principal()) && m.account() != q.principal();
+    if (is_of_another_user) return q.refuse<Rejected>(Reason::NotAllowed);
     const Order* const order = book.find({m.account(), m.order()});
     if (order == nullptr) return q.reply<NoOrder>();
     q.reply<OpenOrder>(
@@ -109,9 +108,7 @@ struct OrderBook {
   void settle(const ExecutionReport& report, lockstep::Transaction& tx);
 
   /// Settles and answers. Publishes each trade and one update for each level that changed.
-  /// Every request ends here, so this function also refuses the requests of users, which undoes their changes.
   void announce(std::span<const ExecutionReport> reports, lockstep::Transaction& tx) {
-    if (!is_operator(tx.principal()) && tx.sender().type == 0) return tx.refuse<Rejected>(Reason::NotAllowed);
     for (const ExecutionReport& report : reports) settle(report, tx);
     tx.answer<Reports>({.reports = reports, .symbol = tx.self().string_key.view()});
     for (auto report = reports.begin(); report != reports.end(); ++report) {

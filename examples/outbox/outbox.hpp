@@ -10,7 +10,6 @@
 #include <cstdint>
 #include <string_view>
 
-#include "outbox_bfbs_generated.h"
 #include "outbox_generated.h"
 
 namespace shop {
@@ -28,14 +27,12 @@ struct Payments {
   using Accepts = lockstep::Accepts<Pay, Settle, GetPayment, GetRange>;
   using PublicStreams = lockstep::PublicStreams<"charges">;
   using Keys = lockstep::Keys<0, 0>;
-  using Schema = PayBinarySchema;
 
   lockstep::Map<std::uint64_t, Status> orders;
   lockstep::HeldStream<1U << 20U, Charge> charges;
 
   /// Stores the order and its charge in one atomic step.
   void on(const Pay& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
     if (m.amount() <= 0) return cx.refuse<Rejected>(Reason::BadAmount);
     if (status(m.order()) != Status::Unknown) return cx.refuse<Rejected>(Reason::OrderExists);
     if (!charges.has_room(sizeof(Charge))) return cx.refuse<Rejected>(Reason::Busy);
@@ -52,15 +49,9 @@ struct Payments {
     cx.reply<Payment>(m.order(), status(m.order()));
   }
 
-  void on(const GetPayment& m, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
-    q.reply<Payment>(m.order(), status(m.order()));
-  }
+  void on(const GetPayment& m, lockstep::Query& q) const { q.reply<Payment>(m.order(), status(m.order())); }
 
-  void on(const GetRange&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
-    q.reply<Range>(charges.oldest(), charges.end());
-  }
+  void on(const GetRange&, lockstep::Query& q) const { q.reply<Range>(charges.oldest(), charges.end()); }
 
   bool may_read(std::string_view, const lockstep::Query& q) const { return is_worker(q.principal()); }
 

@@ -100,7 +100,6 @@ void Warehouse::invariants(lockstep::GlobalInvariants& check) {
 }
 
 void Warehouse::on(const Audit&, lockstep::Query& q) const {
-  if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
   AuditDigest digest(site.takings.units());
   for (const Stock& row : stock) digest.add_stock(row.quantity, row.sold, row.orders, row.remote_orders);
   for (const Customer& row : customers)

@@ -27,7 +27,6 @@ bool is_price(Money money) {
 }  // namespace
 
 void Catalog::on(const LoadItems& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   if (m.first() != items.size() + 1) return cx.refuse<Refused>(Reason::OutOfOrder);
   for (Id id = m.first(); const ItemRow* const row : *m.rows()) {
     if (!is_price(row->price())) return cx.refuse<Refused>(Reason::Invalid);
@@ -36,7 +35,6 @@ void Catalog::on(const LoadItems& m, lockstep::Context& cx) {
 }
 
 void Warehouse::on(const LoadSites& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   if (!districts.empty()) return cx.refuse<Refused>(Reason::OutOfOrder);
   if (m.districts()->size() != districts_per_warehouse) return cx.refuse<Refused>(Reason::Invalid);
   site = site_of(*m.warehouse());
@@ -44,7 +42,6 @@ void Warehouse::on(const LoadSites& m, lockstep::Context& cx) {
 }
 
 void Warehouse::on(const LoadStock& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   if (m.first() != stock.size() + 1) return cx.refuse<Refused>(Reason::OutOfOrder);
   for (Id item = m.first(); const StockRow* const row : *m.rows()) {
     if (row->quantity() > max_stock || row->infos()->size() != districts_per_warehouse)
@@ -60,7 +57,6 @@ void Warehouse::on(const LoadStock& m, lockstep::Context& cx) {
 
 /// Each customer starts with one payment.
 void Warehouse::on(const LoadCustomers& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   District* const district = districts.get_if(m.district());
   if (district == nullptr) return cx.refuse<Refused>(Reason::Invalid);
   if (m.first() != district->next_customer) return cx.refuse<Refused>(Reason::OutOfOrder);
@@ -92,7 +88,6 @@ void Warehouse::on(const LoadCustomers& m, lockstep::Context& cx) {
 
 /// The delivered orders come first, and their lines have no amount.
 void Warehouse::on(const LoadOrders& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   constexpr std::uint32_t quantity = 5;
   District* const district = districts.get_if(m.district());
   if (district == nullptr) return cx.refuse<Refused>(Reason::Invalid);

@@ -90,7 +90,6 @@ void Warehouse::on(const TakeStock& m, lockstep::Context& cx) {
 }
 
 void Warehouse::on(const NewOrder& m, lockstep::Transaction& tx) {
-  if (lockstep::is_user(tx.principal())) return tx.refuse<Refused>(Reason::NotAllowed);
   const auto& wanted = *m.lines();
   const std::uint32_t count = wanted.size();
   if (count == 0 || count > max_lines) return tx.refuse<Refused>(Reason::Invalid);
@@ -180,7 +179,6 @@ void Warehouse::on(const Charge& m, lockstep::Context& cx) {
 }
 
 void Warehouse::on(const Payment& m, lockstep::Transaction& tx) {
-  if (lockstep::is_user(tx.principal())) return tx.refuse<Refused>(Reason::NotAllowed);
   District* const district = districts.get_if(m.district());
   if (district == nullptr || m.amount() <= Money() || m.amount() > Money::of_units(max_payment_cents))
     return tx.refuse<Refused>(Reason::Invalid);
@@ -207,7 +205,6 @@ void Warehouse::on(const Payment& m, lockstep::Transaction& tx) {
 // Order-Status.
 
 void Warehouse::on(const OrderStatus& m, lockstep::Query& q) const {
-  if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
   const Customer* const customer = find_customer(*this, m.district(), m.customer(), m.last());
   if (customer == nullptr) return q.refuse<Refused>(Reason::NoCustomer);
   const auto placed = orders.by<"customer">().equal_range(customer->district, customer->id);
@@ -246,7 +243,6 @@ Id deliver_oldest(Warehouse& warehouse, Id district, std::uint8_t carrier, Time 
 }  // namespace
 
 void Warehouse::on(const Delivery& m, lockstep::Context& cx) {
-  if (lockstep::is_user(cx.principal())) return cx.refuse<Refused>(Reason::NotAllowed);
   if (m.carrier() == 0 || m.carrier() > max_carrier) return cx.refuse<Refused>(Reason::Invalid);
   std::array<Id, districts_per_warehouse> delivered{};
   for (Id district = 1; district <= districts_per_warehouse; ++district)
@@ -257,7 +253,6 @@ void Warehouse::on(const Delivery& m, lockstep::Context& cx) {
 // Stock-Level.
 
 void Warehouse::on(const StockLevel& m, lockstep::Query& q) const {
-  if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotAllowed);
   constexpr Id recent_orders = 20;
   const District* const district = districts.peek(m.district());
   if (district == nullptr) return q.refuse<Refused>(Reason::Invalid);

@@ -14,7 +14,6 @@
 #include <string_view>
 
 #include "generator.hpp"
-#include "tpcc_bfbs_generated.h"
 #include "tpcc_generated.h"
 
 namespace tpcc {
@@ -45,7 +44,6 @@ struct Quote {
 struct Catalog {
   static constexpr auto name = "tpcc.Catalog";
   static constexpr std::uint64_t arena_bytes = 64 << 20;
-  using Schema = NewOrderBinarySchema;
   using Keys = lockstep::Keys<0, 0>;
   using Accepts = lockstep::Accepts<LoadItems>;
 
@@ -152,7 +150,6 @@ struct OrderLine {
 struct Warehouse {
   static constexpr auto name = "tpcc.Warehouse";
   static constexpr std::uint64_t arena_bytes = 8ULL << 30;
-  using Schema = NewOrderBinarySchema;
   using Keys = lockstep::Keys<1, max_warehouses>;
   using Accepts = lockstep::Accepts<NewOrder, Payment, OrderStatus, Delivery, StockLevel, LoadSites, LoadStock,
                                     LoadCustomers, LoadOrders, Audit>;

@@ -13,7 +13,6 @@
 #include <vector>
 
 #include "engine.hpp"
-#include "venue_bfbs_generated.h"
 #include "venue_generated.h"
 
 namespace venue {
@@ -23,7 +22,6 @@ struct Account {
   using Keys = lockstep::StringKeys<18>;
   using Accepts = lockstep::Accepts<Look>;
   using Receives = lockstep::Receives<Settle>;
-  using Schema = AddBinarySchema;
 
   std::int64_t shares = 0;
   std::int64_t cash = 0;
@@ -34,10 +32,7 @@ struct Account {
     cash += m.cash();
   }
 
-  void on(const Look&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(0U, "not allowed");
-    q.reply<Position>(shares, cash);
-  }
+  void on(const Look&, lockstep::Query& q) const { q.reply<Position>(shares, cash); }
 };
 
 struct Book {
@@ -46,7 +41,6 @@ struct Book {
   using Receives = lockstep::Receives<Continue>;
   using Sends = lockstep::Sends<Settle>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
-  using Schema = AddBinarySchema;
 
   static constexpr std::int64_t max_order_value = 1'000'000'000;
   static constexpr std::size_t events_per_handler = 256;
@@ -57,7 +51,6 @@ struct Book {
   lockstep::Stream<1U << 20U, Fill, Cancelled> feed;
 
   void on(const Add& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(m.id(), "not allowed");
     if (!AccountName::fits(m.account()->string_view())) return cx.refuse<Rejected>(m.id(), "account name too long");
     if (!lockstep::ref<Account>(m.account()).is_valid()) return cx.refuse<Rejected>(m.id(), "invalid account name");
     if (const char* why = engine->book.check(m.id(), m.price(), m.quantity())) return cx.refuse<Rejected>(m.id(), why);
@@ -70,21 +63,14 @@ struct Book {
   }
 
   void on(const Cancel& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(m.id(), "not allowed");
     if (!engine->book.contains(m.id())) return cx.refuse<Rejected>(m.id(), "unknown");
     report(engine.apply(cx, m), cx);
   }
 
-  void on(const CancelAll& m, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(0U, "not allowed");
-    report(engine.apply(cx, m), cx);
-  }
+  void on(const CancelAll& m, lockstep::Context& cx) { report(engine.apply(cx, m), cx); }
 
   /// No trader waits for a save now. A large book then needs no other one for millions of orders.
-  void on(const Close&, lockstep::Context& cx) {
-    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(0U, "not allowed");
-    engine.save(cx);
-  }
+  void on(const Close&, lockstep::Context& cx) { engine.save(cx); }
 
   void on(const Continue&, lockstep::Context& cx) {
     for (std::size_t count = std::min(unreported.size(), events_per_handler); count != 0; --count) {
@@ -95,12 +81,9 @@ struct Book {
   }
 
   void on(const Top&, lockstep::Query& q) const {
-    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(0U, "not allowed");
     const firm::OrderBook& book = engine->book;
     q.reply<Best>(book.best_bid(), book.best_ask(), book.bid_quantity(), book.size());
   }
-
-  bool may_read(std::string_view, const lockstep::Query& q) const { return !lockstep::is_user(q.principal()); }
 
   void invariants(lockstep::Invariants& check) const {
     const firm::OrderBook& book = engine->book;

@@ -422,6 +422,7 @@ static bool follows_encoding(const Problem& problem) {
 bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const {
   if (request.method != Method::post || !request.has(Header::idempotency_key) || !router_.actor()) return false;
   if (follows_encoding(problem)) return true;
+  if (problem.kind.code == problems::forbidden.code) return false;  // A denied client must not write to the journal.
   return problem.kind.status.starts_with('4') && arrival_ns < limits_.old_retries_until_ns;
 }
 
@@ -524,7 +525,12 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   const Admission admission =
       is_query ? intake_.query(message, arrival_ns, is_stale) : intake_.submit(message, arrival_ns);
   if (admission == Admission::accepted) (is_query ? metrics_.queries_total : metrics_.requests_total).add();
-  return await_reply(connection, message, admission);
+
+  Checked<void> submitted = await_reply(connection, message, admission);
+  // The release before an upgrade may have admitted an earlier attempt.
+  const bool may_be_old_retry = message.requester.is_key() && arrival_ns < limits_.old_retries_until_ns;
+  if (admission == Admission::forbidden && may_be_old_retry) submitted.error().kind.executed = "unknown";
+  return submitted;
 }
 
 Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {

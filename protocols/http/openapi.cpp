@@ -179,14 +179,17 @@ Json tagged_schema(const std::string& name) {
           {"properties", {{"type", {{"type", "string"}, {"const", name}}}, {"body", fbs::schema_reference(name)}}}};
 }
 
-Json operation(const ActorType& actor, std::string_view verb, std::string_view name,
+Json operation(const ActorType& actor, std::string_view verb, std::string_view name, Access access,
                std::initializer_list<std::string> parameters) {
+  constexpr std::string_view access_names[] = {"none", "services", "owner", "users"};
   Json key{{"type", "string"}};
   if (actor.keys.is_integer()) key.update({{"format", "uint64"}, {"pattern", "^[0-9]+$"}});
   if (actor.keys.kind == KeyRule::Kind::string) key.update({{"minLength", 1}, {"maxLength", actor.keys.max_bytes}});
   if (actor.keys.kind == KeyRule::Kind::uuid) key["format"] = "uuid";
   Json made{{"operationId", fmt::format("{}-{}-{}", verb, escape_segment(actor.name), name)},
             {"summary", std::string(name)},
+            {"description", fmt::format("Open to {}. Any other client gets status 403.", access_text(access))},
+            {"x-lockstep-access", std::string(access_names[std::to_underlying(access)])},
             {"tags", Json::array({actor.name})},
             {"responses", {{"200", component("responses/Reply")}, {"default", component("responses/Error")}}}};
   made["parameters"].push_back({{"name", "key"},
@@ -230,13 +233,13 @@ Json message_path(const ActorType& actor, const Handler& handler, const fbs::Mes
   const fbs::Object& type = *types.find(handler.message_type);
   const bool is_query = handler.is_query();
   Json path;
-  path["post"] =
-      operation(actor, is_query ? "query" : "send", type.name, {is_query ? "read" : "idempotency", "redirect"});
+  path["post"] = operation(actor, is_query ? "query" : "send", type.name, handler.access,
+                           {is_query ? "read" : "idempotency", "redirect"});
   path["post"]["requestBody"]["required"] = !type.fields.empty();
   path["post"]["requestBody"]["content"]["application/json"]["schema"] = fbs::schema_reference(type.name);
   declare_replies(path["post"], handler, types);
   if (!is_query) return path;
-  path["get"] = operation(actor, "get", type.name, {"read", "redirect"});
+  path["get"] = operation(actor, "get", type.name, handler.access, {"read", "redirect"});
   declare_replies(path["get"], handler, types);
   for (const fbs::Field& field : type.fields) {
     if (field.deprecated) continue;
@@ -249,7 +252,7 @@ Json message_path(const ActorType& actor, const Handler& handler, const fbs::Mes
 }
 
 Json stream_path(const ActorType& actor, const StreamType& stream, const fbs::MessageTypes& types) {
-  Json get = operation(actor, "subscribe", stream.name, {"from", "resume"});
+  Json get = operation(actor, "subscribe", stream.name, stream.access, {"from", "resume"});
   Json& response = get["responses"]["200"];
   response = {{"description",
                "Server-sent events. The schema describes the data of each unnamed event. The events named start, gap "
@@ -308,10 +311,10 @@ std::string openapi_document(const Application& application) {
     if (actor.is_link()) continue;  // Only the relay uses it.
     const std::string prefix = fmt::format("/v1/{}/{{key}}/", escape_segment(actor.name));
     for (const Handler& handler : actor.handlers)
-      if (const fbs::Object* const type = types.find(handler.message_type); type != nullptr && handler.from_clients)
+      if (const fbs::Object* const type = types.find(handler.message_type); type != nullptr && handler.is_accepted())
         document["paths"][prefix + type->name] = message_path(actor, handler, types);
     for (const StreamType& stream : actor.streams)
-      if (stream.is_public)
+      if (stream.is_public())
         document["paths"][prefix + "streams/" + escape_segment(stream.name)] = stream_path(actor, stream, types);
   }
   return json_text(document);

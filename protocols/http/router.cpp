@@ -118,7 +118,7 @@ Checked<Resource> Router::resolve_path(std::string_view path) {
   std::string_view name = LOCKSTEP_TRY(unescape(path));
   if (!name.starts_with("streams/")) {
     const Handler* const handler =
-        LOCKSTEP_TRY(find_named(actor->handlers, name, "message", &Handler::message_name, &Handler::from_clients));
+        LOCKSTEP_TRY(find_named(actor->handlers, name, "message", &Handler::message_name, &Handler::is_accepted));
     return Resource{.kind = Resource::Kind::message, .actor = *actor_, .handler = handler};
   }
   take_until(name, '/');

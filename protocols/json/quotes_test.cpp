@@ -6,7 +6,6 @@
 #include "lockstep/test_kit.hpp"
 #include "protocols/http/openapi.hpp"
 #include "protocols/json/message_json.hpp"
-#include "quotes_bfbs_generated.h"
 #include "quotes_generated.h"
 
 namespace lockstep::quotes_test {
@@ -21,7 +20,6 @@ constexpr Price least = *Price::parse("101.25");
 
 struct Dealer {
   static constexpr auto name = "Dealer";
-  using Schema = QuoteBinarySchema;
   using Accepts = lockstep::Accepts<Buy, Forward, AskQuote>;
   using Calls = lockstep::Calls<Call<Buy, Bought>>;
   using Replies = lockstep::Replies<ReplyTo<Buy, Bought, Refusal<TooLow>>, ReplyTo<AskQuote, Quote, Refusal<TooLow>>>;

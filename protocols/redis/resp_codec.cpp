@@ -300,6 +300,8 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     return reject("-ERR Command not allowed inside a transaction\r\n");
   if (!call_application([&] { application_.translate(command); })) return false;
   if (command.is_forwarded()) {
+    if (intake_.is_forbidden(command.to(), command.message_type(), connection.principal))
+      return reject(rejection_reply(wire::WireError::forbidden));
     if (!transaction.add_message(command)) return reject("-ERR all commands of a transaction must use one actor\r\n");
   } else {
     if ((!command.has_reply() && !run_built_in(connection, command, now)) || command.is_malformed()) return false;
@@ -471,7 +473,9 @@ std::string_view RespCodec::uppercase_name(std::string_view name) {
 std::string RespCodec::rejection_reply(wire::WireError error) {
   metrics_.errors_total[static_cast<std::size_t>(error)].add();
   // A Redis replica rejects writes with READONLY. Use that error here, because it makes clients look for the leader.
-  return fmt::format("-{} {}\r\n", error == wire::WireError::not_leader ? "READONLY" : "ERR", rejection_text(error));
+  std::string_view code = error == wire::WireError::not_leader ? "READONLY" : "ERR";
+  if (error == wire::WireError::forbidden) code = "NOPERM";
+  return fmt::format("-{} {}\r\n", code, rejection_text(error));
 }
 
 std::unique_ptr<Codec> detail::make_resp_codec(const resp::Application& application, const CodecContext& context,

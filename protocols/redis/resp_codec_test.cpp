@@ -177,8 +177,7 @@ TEST_CASE_FIXTURE(Connected, "a refusal is an error, and is not rendered as a re
   const std::string refusal = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
   fixture.send_reply(fixture.waiting().at(0), std::as_bytes(std::span(refusal)), Outcome::reply, 1);
   fixture.poll_times(2);
-  // The test application has no Schema, so the error cannot name the type of the refusal.
-  CHECK(fixture.network.client_reads(client) == "-REFUSED by the actor; the command changed nothing\r\n");
+  CHECK(fixture.network.client_reads(client) == "-REFUSED lockstep.testing.Deposit; the command changed nothing\r\n");
 }
 
 TEST_CASE("an exception in translate() or render() fails only that command") {

@@ -23,7 +23,6 @@ struct Guest {
   using Keys = StringKeys<>;
   using Accepts = lockstep::Accepts<Do>;
   using Receives = lockstep::Receives<Alarm>;
-  using Schema = testing::OrderBinarySchema;
   enum Op : std::uint32_t { arrive, invoke, invoke_and_throw, read, await_session, set_many_timers, leave, count };
 
   std::uint64_t total = 0;

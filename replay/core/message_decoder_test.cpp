@@ -86,7 +86,6 @@ TEST_CASE("tables and structs round-trip through JSON") {
 struct Easel {
   static constexpr auto name = "easel";
   using Accepts = lockstep::Accepts<drawing::Envelope, shapes::Circle>;
-  using Schema = drawing::DrawingBinarySchema;
 
   Map<std::int32_t, String> labels;
 

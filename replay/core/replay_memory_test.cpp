@@ -69,8 +69,8 @@ Replayed replay(std::uint64_t seed, std::size_t batches) {
 
 TEST_CASE("T59: replay memory does not grow with journal length") {
   constexpr std::uint64_t slack_bytes = 128 << 10;
-  const Replayed less = replay(1, 500);
-  const Replayed more = replay(1, 4000);
+  const Replayed less = replay(1, 2000);  // The actors have reached their size by then.
+  const Replayed more = replay(1, 5500);
   REQUIRE(more.journal_bytes > less.journal_bytes + 32 * slack_bytes);
   CHECK(more.peak_bytes <= less.peak_bytes + slack_bytes);
 }

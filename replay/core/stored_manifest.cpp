@@ -100,11 +100,11 @@ Result<void> require_schemas(const Application& application) {
       for (const EventType& event : stream.events) messages.push_back(event.name);
     for (const char* message : messages) {
       if (known.contains(fmt::format("type {}", message))) continue;
-      return fail(ErrorCode::usage,
-                  fmt::format("actor {} reads {}, but no actor declares its schema; include NAME_bfbs_generated.h and "
-                              "add `using Schema = ROOTBinarySchema;` to the actor, where NAME.fbs defines or includes "
-                              "the message and has the root_type ROOT",
-                              actor.name, message));
+      return fail(
+          ErrorCode::usage,
+          fmt::format("actor {} reads {}, but the program lacks its schema; compile that schema with lockstep-flatc, "
+                      "or include NAME_bfbs_generated.h and add `using Schema = ROOTBinarySchema;` to the actor",
+                      actor.name, message));
     }
   }
   return {};

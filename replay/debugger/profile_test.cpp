@@ -28,7 +28,6 @@ struct Stage {
   static constexpr auto name = "stage";
   using Accepts = lockstep::Accepts<Do, Alarm, Deposit>;
   using Receives = lockstep::Receives<Pass>;
-  using Schema = OrderBinarySchema;
   enum Op : std::uint32_t { work, pause, invoke, invoke_refusal, invoke_self, raise };
 
   std::uint64_t passes = 0;

@@ -125,7 +125,6 @@ TEST_CASE_FIXTURE(TallyHistory, "a state diff lists a cancelled timer and a call
 struct Fickle {
   static constexpr auto name = "fickle";
   using Accepts = lockstep::Accepts<Alarm>;
-  using Schema = OrderBinarySchema;
 
   static inline std::uint32_t capacity = 0;
   static inline std::int64_t reply = 0;
@@ -167,7 +166,6 @@ struct Shelf {
   };
   static constexpr auto name = "shelf";
   using Accepts = lockstep::Accepts<Alarm>;
-  using Schema = OrderBinarySchema;
 
   Vector<std::uint64_t> numbers;
   Table<&Item::id> plain;

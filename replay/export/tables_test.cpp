@@ -36,7 +36,6 @@ struct Branching {
 struct Market {
   static constexpr auto name = "test.Market";
   using Accepts = lockstep::Accepts<Do>;
-  using Schema = OrderBinarySchema;
 
   std::int64_t actor = -7;
   String title;
@@ -96,7 +95,6 @@ struct RowCounter final : TableSink {
 struct Catalog {
   static constexpr auto name = "test.Catalog";
   using Accepts = lockstep::Accepts<Do>;
-  using Schema = OrderBinarySchema;
 
   HashMap<String, std::uint32_t> names;
   Map<String, std::uint32_t> codes;
@@ -344,7 +342,6 @@ TEST_CASE_FIXTURE(ExportedMarket, "a query can only read") {
 struct Gauge {
   static constexpr auto name = "test.Gauge";
   using Accepts = lockstep::Accepts<Do>;
-  using Schema = OrderBinarySchema;
 
   double level = 0;
   String label;

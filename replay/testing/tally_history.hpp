@@ -17,7 +17,6 @@ struct Tally {
   using Accepts = lockstep::Accepts<Do>;
   using Receives = lockstep::Receives<Pass, Alarm>;
   using Sends = lockstep::Sends<Pass>;
-  using Schema = OrderBinarySchema;
   enum Op : std::uint32_t { add, add_bias, relay, arm, disarm, raise, stop };
 
   static inline std::uint64_t bias = 0;  ///< A test changes it to make a replay diverge.

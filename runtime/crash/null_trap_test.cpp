@@ -9,7 +9,6 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/test_kit.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::null_trap_test {
@@ -87,7 +86,6 @@ struct Careless {
   static constexpr auto name = "careless";
   using Accepts = lockstep::Accepts<Do>;
   using Calls = lockstep::Calls<Call<Do, Count>>;
-  using Schema = OrderBinarySchema;
 
   std::uint64_t count = 0;
   Map<std::uint64_t, std::uint64_t> seen;
@@ -144,7 +142,6 @@ TEST_CASE("a null dereference, arithmetic fault or failed assertion rolls back i
 struct Unbuildable {
   static constexpr auto name = "unbuildable";
   using Accepts = lockstep::Accepts<Look>;
-  using Schema = OrderBinarySchema;
 
   static constexpr bool queries_initial_state = true;
   static inline bool is_armed = false;
@@ -169,7 +166,6 @@ TEST_CASE("a query traps if the constructor of its actor fails an assertion") {
 struct Logger {
   static constexpr auto name = "logger";
   using Accepts = lockstep::Accepts<Do>;
-  using Schema = OrderBinarySchema;
 
   std::uint64_t unused = 0;
 

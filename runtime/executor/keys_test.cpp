@@ -9,7 +9,6 @@
 #include "runtime/executor/trap_reporter.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::keys_test {
@@ -28,7 +27,6 @@ struct Named {
   using Receives = lockstep::Receives<Pass, Alarm>;
   using Sends = lockstep::Sends<Pass>;
   using Calls = lockstep::Calls<Call<Pass, Done>>;
-  using Schema = OrderBinarySchema;
 
   std::uint64_t total = 0;
   String last_sender;
@@ -72,7 +70,6 @@ struct Numbered {
   static constexpr bool listable = true;
   static constexpr bool queries_initial_state = true;
   using Accepts = lockstep::Accepts<Bump, Do, Look>;
-  using Schema = OrderBinarySchema;
 
   Map<std::uint64_t, std::uint64_t> own;
 

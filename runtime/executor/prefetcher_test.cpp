@@ -12,7 +12,6 @@
 #include "runtime/executor/actor_metrics.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::prefetcher_test {
@@ -46,7 +45,6 @@ struct Store {
   using Accepts = lockstep::Accepts<Do>;
   using Receives = lockstep::Receives<Pass>;
   using Sends = lockstep::Sends<Pass>;
-  using Schema = OrderBinarySchema;
 
   Map<std::uint64_t, std::uint64_t> numbers;
   HashMap<String, String> texts;
@@ -131,7 +129,6 @@ struct Payer {
   static constexpr auto name = "payer";
   using Accepts = lockstep::Accepts<Do>;
   using Receives = lockstep::Receives<Pass>;
-  using Schema = OrderBinarySchema;
   using Hints = lockstep::Prefetches<PrefetchActor<Payer, &Do::a>, PrefetchActor<Payer, &Do::b>>;
   using Prefetches = std::conditional_t<has_hints, Hints, lockstep::Prefetches<>>;
 

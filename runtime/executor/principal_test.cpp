@@ -4,7 +4,6 @@
 #include <stdexcept>
 
 #include "lockstep/test_kit.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::principal_test {
@@ -16,11 +15,10 @@ using namespace std::chrono_literals;
 /// and sets a timer.
 struct Witness {
   static constexpr auto name = "witness";
-  using Accepts = lockstep::Accepts<Pass, Look>;
+  using Accepts = lockstep::Accepts<ForUsers<Pass>, Look>;
   using Receives = lockstep::Receives<Deposit, Alarm>;
   using Sends = lockstep::Sends<Pass>;
   using Calls = lockstep::Calls<Call<Deposit, Count, 64>>;
-  using Schema = OrderBinarySchema;
 
   Principal in_outcome = 99;
   Principal in_timer = 99;

@@ -22,6 +22,8 @@ wire::WireError rejection(Admission admission) {
       return wire::WireError::unknown_type;
     case Admission::invalid_key:
       return wire::WireError::invalid_key;
+    case Admission::forbidden:
+      return wire::WireError::forbidden;
     case Admission::too_large:
       return wire::WireError::too_large;
     case Admission::verification_failed:
@@ -72,7 +74,8 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::unknown_stream:
       return "the actor type has no public stream of this name; check its PublicStreams list";
     case wire::WireError::forbidden:
-      return "the actor's may_read() does not allow this client to read the stream";
+      return "the actor does not admit this client; a user needs ForUsers or for_users(), or else ForOwner or "
+             "for_owner() and the user's principal as the key; may_read() can also deny a stream";
     case wire::WireError::too_large:
       return "the message is larger than the node accepts";
     case wire::WireError::verification_failed:

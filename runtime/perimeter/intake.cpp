@@ -72,9 +72,10 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 [[gnu::always_inline]] inline Admission Intake::submit_to(std::span<const std::byte> key, const InboundMessage& message,
                                                           std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  const bool is_client_request = handler != nullptr && handler->from_clients && !handler->is_query();
+  const bool is_client_request = handler != nullptr && handler->is_accepted() && !handler->is_query();
   if (!is_client_request) return submit_to_renamed(message, arrival_ns);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
+  if (!admits(handler->access, message.principal, message.key)) return Admission::forbidden;
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (shortage_ != Admission::accepted) return shortage_;
@@ -183,9 +184,10 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
 
 Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  const bool is_client_query = handler != nullptr && handler->from_clients && handler->is_query();
+  const bool is_client_query = handler != nullptr && handler->is_accepted() && handler->is_query();
   if (!is_client_query) return query_renamed(message, arrival_ns, stale);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
+  if (!admits(handler->access, message.principal, message.key)) return Admission::forbidden;
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
   const bool waits = waiting_ != nullptr && !stale;

@@ -62,6 +62,7 @@ enum class Admission {
   banned,  ///< This type of request is banned. An earlier attempt may have run; see look_up().
   unknown_type,
   invalid_key,
+  forbidden,  ///< The Access of the message does not admit this client.
   too_large,
   verification_failed,
 };
@@ -97,6 +98,11 @@ class Intake {
   Intake(const Application& application, Destinations destinations, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
+  /// Returns true if the actor accepts this type of message, but not from this client.
+  [[nodiscard]] bool is_forbidden(const Address& actor, std::uint32_t message_type, Principal client) const {
+    const Handler* const handler = application_.find(actor.type, message_type);
+    return handler != nullptr && handler->is_accepted() && !admits(handler->access, client, actor.key);
+  }
   /// Asks for the reply to an earlier attempt of a request, which must have a session or an idempotency key. If there
   /// was no such attempt, the reply is Outcome::rejected with WireError::quarantined.
   [[nodiscard]] Admission look_up(const InboundMessage& message, std::int64_t arrival_ns);

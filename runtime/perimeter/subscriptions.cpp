@@ -86,7 +86,8 @@ std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& conn
 std::optional<wire::ErrorBody> Subscriptions::check_stream(const Request& request) const {
   const ActorType* const actor = application_.actor(request.actor.type);
   const StreamType* const stream = actor != nullptr ? actor->find_stream(request.stream) : nullptr;
-  if (stream == nullptr || !stream->is_public) return wire::ErrorBody{wire::WireError::unknown_stream};
+  if (stream == nullptr || !stream->is_public()) return wire::ErrorBody{wire::WireError::unknown_stream};
+  if (!admits(stream->access, request.principal, request.actor.key)) return wire::ErrorBody{wire::WireError::forbidden};
   return std::nullopt;
 }
 
@@ -94,7 +95,8 @@ std::optional<wire::ErrorBody> Subscriptions::check_stream(const Request& reques
 std::optional<wire::ErrorBody> Subscriptions::copy_query(const Request& request, Subscription& subscription) const {
   using enum wire::WireError;
   const Handler* const handler = application_.find(request.actor.type, request.stream);
-  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return wire::ErrorBody{unknown_type};
+  if (handler == nullptr || !handler->is_accepted() || !handler->is_query()) return wire::ErrorBody{unknown_type};
+  if (!admits(handler->access, request.principal, request.actor.key)) return wire::ErrorBody{forbidden};
   if (handler->is_global) return wire::ErrorBody{unsupported};
   const std::span<const std::byte> message = request.query->message;
   if (message.size() > wire::max_watch_query_bytes) return wire::ErrorBody{too_large, wire::max_watch_query_bytes};

@@ -26,6 +26,7 @@
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/poll_budget.hpp"
@@ -79,9 +80,14 @@ class Subscriptions {
     std::optional<LiveQuery> query = {};
   };
 
-  Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics, PollBudget& budget,
-                std::size_t pool_size)
-      : application_(application), intake_(intake), metrics_(metrics), budget_(budget), pool_size_(pool_size) {}
+  Subscriptions(const Application& application, Intake& intake, const ClientShares& shares, PerimeterMetrics& metrics,
+                PollBudget& budget, std::size_t pool_size)
+      : application_(application),
+        intake_(intake),
+        shares_(shares),
+        metrics_(metrics),
+        budget_(budget),
+        pool_size_(pool_size) {}
 
   /// Call at the start of each poll, with the monotonic time.
   void begin_poll(std::int64_t now_ns);
@@ -171,6 +177,7 @@ class Subscriptions {
 
   const Application& application_;
   Intake& intake_;
+  const ClientShares& shares_;
   PerimeterMetrics& metrics_;
   PollBudget& budget_;
   std::size_t pool_size_;

@@ -11,7 +11,7 @@ namespace lockstep::testing {
 
 struct Teller {
   static constexpr auto name = "teller";
-  using Accepts = lockstep::Accepts<Deposit, GetBalance, Order, Node, Bump>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Deposit, GetBalance, Order, Node, Bump>>;
   using Receives = lockstep::Receives<Accrue>;
   using Keys = lockstep::Keys<0, UINT64_MAX - 1>;
 

@@ -8,7 +8,6 @@
 #include <string>
 
 #include "lockstep/actor.hpp"
-#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::testing {
@@ -41,7 +40,6 @@ struct Purse {
   using Calls = lockstep::Calls<Call<Pass, Do, 96>>;
   using Creates = lockstep::Creates<Deposit>;
   using Keys = lockstep::Keys<1, 20>;
-  using Schema = OrderBinarySchema;
 
   std::uint64_t balance = 0;
   std::uint64_t in_transit = 0;

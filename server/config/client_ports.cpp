@@ -7,6 +7,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/log.hpp"
 #include "base/text.hpp"
 #include "lockstep/resp.hpp"
 #include "runtime/io/sockets.hpp"
@@ -69,6 +70,14 @@ std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config) {
   return std::make_shared<RateTable>(config.rate_limit, exempt_principals(config).value());
 }
 
+constexpr std::string_view anonymous_services_text =
+    "an anonymous client counts as a service, so a user who omits the token may send any request; remove "
+    "--allow-anonymous, and give your services credentials";
+
+static bool lets_users_pose_as_services(const NodeConfig& config) {
+  return config.allow_anonymous && !issuers_of(config).empty();
+}
+
 Result<void> validate_client_ports(const NodeConfig& config) {
   LOCKSTEP_TRY(exempt_principals(config));
   LOCKSTEP_TRY(validate_token_settings(config));
@@ -91,6 +100,11 @@ Result<void> validate_client_ports(const NodeConfig& config) {
               "client address {} is not on loopback, so it needs authentication; pass --credentials or --jwks with "
               "--tls-cert and --tls-key, or pass --allow-anonymous to admit anyone who can connect",
               address));
+    if (lets_users_pose_as_services(config))
+      return fail(ErrorCode::usage,
+                  fmt::format("client address {} is not on loopback, so it cannot have both --jwks and "
+                              "--allow-anonymous: {}",
+                              address, anonymous_services_text));
     if (has_credentials && config.tls_certificate.empty() && !config.allow_plaintext_tokens)
       return fail(ErrorCode::usage,
                   fmt::format("client address {} is not on loopback, so tokens need TLS; pass --tls-cert and "
@@ -102,6 +116,7 @@ Result<void> validate_client_ports(const NodeConfig& config) {
 
 Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config, const Download& download) {
   if (config.client_access != nullptr) return config.client_access;
+  if (lets_users_pose_as_services(config)) log(LogLevel::warning, "node", "{}", anonymous_services_text);
   return ClientAccess::open({.tls = {.certificate = config.tls_certificate,
                                      .key = config.tls_certificate_key,
                                      .authority = config.cluster_authority,

@@ -30,7 +30,6 @@ struct Account {
   static constexpr auto name = "account";
   static constexpr std::uint64_t arena_bytes = ArenaMib << 20U;
   using Accepts = List;
-  using Schema = OrderBinarySchema;
 
   Fields fields;
 
@@ -44,7 +43,6 @@ struct AccountWithoutDo {
   static constexpr auto name = "account";
   using Accepts = lockstep::Accepts<Pass, Alarm>;
   using Retires = lockstep::Retires<"lockstep.testing.Do">;
-  using Schema = OrderBinarySchema;
 
   Original fields;
 

@@ -517,7 +517,7 @@ class Search {
 Result<void> require_requests(const Application& application) {
   LOCKSTEP_TRY(require_schemas(application));
   for (const ActorType& actor : application.actors())
-    if (!actor.is_link() && std::ranges::any_of(actor.handlers, &Handler::from_clients)) return {};
+    if (!actor.is_link() && std::ranges::any_of(actor.handlers, &Handler::is_accepted)) return {};
   return fail(ErrorCode::usage, "no actor type lists a message in Accepts, so there is no request to generate");
 }
 

@@ -207,8 +207,11 @@ void RequestBuilder::make_key() {
   Draw draw(*this, name_id(key_field), Draw::Role::identifier);
   // A run gets further with one market than with three, but it may need several traders.
   const bool is_single = Random(hash_of({habits_.seed, type.id})).percent(50);
-  offer_identifiers(draw, rule.is_integer() ? std::max(rule.first, habits_.first_key) : 0,
-                    is_single ? 1 : habits_.keys);
+  // Only an actor with a user's key has an owner, so half of the runs use such keys.
+  const bool has_owners = std::ranges::count(type.handlers, Access::owner, &Handler::access) != 0 &&
+                          Random(hash_of({habits_.seed, type.id, first_user})).percent(50);
+  const std::uint64_t first_key = habits_.first_key + (has_owners ? first_user : 0);
+  offer_identifiers(draw, rule.is_integer() ? std::max(rule.first, first_key) : 0, is_single ? 1 : habits_.keys);
   const double loyalty = is_single ? 20 : draw.is_free() ? 1 : 4;
   draw.offer_copies(field_for(type), [&](const nlohmann::json& value) {
     const std::optional<Address> address = address_of(value);
@@ -239,6 +242,10 @@ void RequestBuilder::make_principal() {
   });
   const Draw::Candidate winner = draw.finish();
   request_.principal = winner.copy != nullptr ? winner.copy->get<Principal>() : static_cast<Principal>(winner.number);
+
+  // A node would reject this user, so a service takes its place.
+  const Access access = context_.application.find(request_.target.type, request_.message_type)->access;
+  if (!admits(access, request_.principal, request_.target.key)) request_.principal %= first_user;
 }
 
 /// Most identifiers come from a small range, so that requests meet. An unusual one reveals what it is compared with.

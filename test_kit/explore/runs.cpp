@@ -408,7 +408,7 @@ class Run final : Simulation::Listener {
     const auto payload = fbs::message_from_json(*application_.message_types().find(step.message_type), step.fields);
     // A node would reject these before it journals them.
     if (!payload || payload->size() > simulation_.journal().genesis().message_bytes ||
-        !handler.keys.contains(step.target))
+        !handler.keys.contains(step.target) || !admits(handler.access, step.principal, step.target.key))
       return;
     if (handler.is_query()) end_open_batch();
     if (is_over()) return;

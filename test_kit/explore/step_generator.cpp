@@ -41,7 +41,7 @@ StepGenerator::StepGenerator(const Application& application, const Experience& e
   const std::uint64_t avoidance_rate = rate({0, 20, 50});
   for (const ActorType& actor : application.actors()) {
     for (const Handler& handler : actor.handlers) {
-      if (!handler.from_clients || actor.is_link()) continue;
+      if (!handler.is_accepted() || actor.is_link()) continue;
       const double weight = handler.is_query() ? 0.5 : random_.one_of({1, 4, 4, 8});
       const double quota = random_.percent(avoidance_rate) ? 0.02 : random_.one_of({0.5, 1.0, 3.0});
       const double good_hope = std::clamp(1.5 * experience.choices.observed_rate(handler.message_type), 0.1, 0.5);

@@ -8,7 +8,6 @@
 #include <array>
 #include <cmath>
 
-#include "particles_bfbs_generated.h"
 #include "particles_generated.h"
 
 namespace particles {
@@ -35,7 +34,6 @@ std::array<Real, 14> results_of(Real x, Real y) {
 struct Cloud {
   static constexpr auto name = "cloud";
   using Accepts = lockstep::Accepts<Push>;
-  using Schema = PushBinarySchema;
 
   float speed = 0;
   std::int64_t cells = 0;

@@ -7,7 +7,6 @@
 
 #include <cstdint>
 
-#include "corpus_bfbs_generated.h"
 #include "corpus_generated.h"
 
 namespace corpus {
@@ -20,7 +19,6 @@ struct Actor {
                                     ClockDays, CycleCounter, Entropy, UninitialisedStack, UninitialisedHeap, Fma, Libm,
                                     ArgumentOrder, SortTies, Static, Threads, ThreadLocal, TimeZone, Variable,
                                     CrashOnGarbage, File, Backpressure, CoreCount, ErrorText, Fee, UnusedNull>;
-  using Schema = SumBinarySchema;
 
   std::uint64_t sum = 0;
 

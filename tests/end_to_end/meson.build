@@ -5,6 +5,7 @@ test('readme', python, args: [pytest, files('docs' / 'readme_test.py')], env: py
 
 # Each other FOLDER/NAME_test.py, with the programs that it runs. The test is named NAME.
 end_to_end = {
+  'clients/access': [vault],
   'clients/authentication': [bank, kv],
   'clients/blocking': [bank, kv, ledgers[0], ledgers[1]],
   'clients/c_client': [bank, matching_engine, sdk],
@@ -24,13 +25,15 @@ end_to_end = {
   'clients/redis': [kv],
   'clients/session_clients': [bank, typescript],
   'clients/session_crash': [bank, bank_client],
-  'clients/signed_tokens': [bank, kv, ledgers[0], ledgers[1]],
+  'clients/signed_tokens': [bank, echo, ledgers[0], ledgers[1]],
   'clients/typed_python': [canvas, matching_engine],
   'clients/typescript_client': [bank, matching_engine, typescript],
   'clients/websocket': [bank, lockstep, typescript],
   'cluster/actor_log': [poison],
   'cluster/addresses': [bank, lockstep],
   'cluster/admin_access': [poison],
+  'cluster/application_metrics': [vault],
+  'cluster/cascade': [vault],
   'cluster/certificates': [bank, lockstep, bank_client],
   'cluster/cluster': [bank, lockstep, bank_client],
   'cluster/deploy': [bank, lockstep],
@@ -96,6 +99,7 @@ end_to_end = {
   'tools/command_line': [bank, kv, lockstep],
   'tools/console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs, regions],
   'tools/dev': [bank, kv],
+  'tools/file_modes': [vault],
   'tools/gdb': [poison, inspected],
   'tools/journal_tools': [bank, lockstep],
   'tools/lint': [inspected, bank, kv, matching_engine],
@@ -114,7 +118,8 @@ endif
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 # .ci/run has the folders cluster and storage, and these quick tests of the other folders.
-quick_tests = ['authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'hosted_book', 'http_gateway', 'ipc',
+quick_tests = ['access', 'authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'file_modes',
+  'hosted_book', 'http_gateway', 'ipc',
   'native_protocol', 'output', 'python_client', 'serve_and_bench', 'session_crash']
 foreach path, programs : end_to_end
   folder = path.split('/')[0]

@@ -4,7 +4,6 @@
 #include <lockstep/group_link.hpp>
 #include <lockstep/run.hpp>
 
-#include "agency_bfbs_generated.h"
 #include "agency_generated.h"
 #include "planted.hpp"
 
@@ -13,7 +12,6 @@ namespace agency {
 struct Hotel {
   static constexpr auto name = "agency.Hotel";
   using Receives = lockstep::Receives<Reserve>;
-  using Schema = BookBinarySchema;
 
   std::int64_t guests = 0;
 
@@ -27,7 +25,6 @@ struct Guest {
   static constexpr auto name = "agency.Guest";
   using Accepts = lockstep::Accepts<Book>;
   using Calls = lockstep::Calls<lockstep::Call<Reserve, Done>>;
-  using Schema = BookBinarySchema;
 
   bool is_booking = false;
   bool is_booked = false;

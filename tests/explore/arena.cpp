@@ -4,7 +4,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "arena_bfbs_generated.h"
 #include "arena_generated.h"
 #include "planted.hpp"
 
@@ -16,7 +15,6 @@ using Items = lockstep::Array<std::uint64_t, item_kinds>;
 // The key is the name of the player.
 struct Vault {
   static constexpr auto name = "arena.Vault";
-  using Schema = JoinBinarySchema;
   using Keys = lockstep::StringKeys<16>;
   using Accepts = lockstep::Accepts<Grant>;
   using Receives = lockstep::Receives<Take>;
@@ -41,7 +39,6 @@ struct Vault {
 
 struct Lobby {
   static constexpr auto name = "arena.Lobby";
-  using Schema = JoinBinarySchema;
   using Keys = lockstep::StringKeys<16>;
   using Accepts = lockstep::Accepts<Join, Leave, Kick, Equip, Offer, Accept>;
   using Receives = lockstep::Receives<Withdraw>;

@@ -2,7 +2,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "broker_bfbs_generated.h"
 #include "broker_generated.h"
 #include "planted.hpp"
 
@@ -12,7 +11,6 @@ namespace broker {
 struct Risk {
   static constexpr auto name = "broker.Risk";
   using Receives = lockstep::Receives<Check>;
-  using Schema = PlaceBinarySchema;
 
   void on(const Check& m, lockstep::Context& cx) { cx.answer<Checked>({.approved = m.cost() <= 500}); }
 };
@@ -30,7 +28,6 @@ struct Trader {
   static constexpr std::int64_t credit_line = 100'000;
   using Accepts = lockstep::Accepts<Place, Cancel, Amend>;
   using Calls = lockstep::Calls<lockstep::Call<Check, Checked>>;
-  using Schema = PlaceBinarySchema;
 
   std::int64_t available = credit_line;
   lockstep::Map<std::uint64_t, Order> orders;

@@ -3,7 +3,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "courier_bfbs_generated.h"
 #include "courier_generated.h"
 #include "planted.hpp"
 
@@ -14,7 +13,6 @@ struct Customer {
   using Accepts = lockstep::Accepts<TopUp, Enquire, Book>;
   using Receives = lockstep::Receives<Expire, Credit>;
   using Creates = lockstep::Creates<TopUp, Credit>;
-  using Schema = TopUpBinarySchema;
 
   std::uint64_t cents = 0;
   std::uint64_t paid_in = 0;
@@ -41,7 +39,6 @@ struct Parcel {
   using Accepts = lockstep::Accepts<Collect, Deliver, Cancel, Track>;
   using Receives = lockstep::Receives<Open>;
   using Creates = lockstep::Creates<Open>;
-  using Schema = TopUpBinarySchema;
 
   std::uint64_t sender = 0;
   std::uint32_t cents = 0;

@@ -5,7 +5,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "economy_bfbs_generated.h"
 #include "economy_generated.h"
 #include "planted.hpp"
 
@@ -45,7 +44,6 @@ struct Auction {
 
 struct Realm {
   static constexpr auto name = "economy.Realm";
-  using Schema = RegisterBinarySchema;
   using Accepts = lockstep::Accepts<Register, Reward, Buy, Craft, Upgrade, Equip, Propose, Counter, Confirm, Abandon,
                                     List, Bid, Delist>;
   using Receives = lockstep::Receives<Close>;

@@ -9,7 +9,6 @@
 #include <ctime>
 #include <stdexcept>
 
-#include "faulty_bfbs_generated.h"
 #include "faulty_generated.h"
 #include "planted.hpp"
 
@@ -27,7 +26,6 @@ struct Faulty {
   using Receives = lockstep::Receives<Echo, Ask, Lapse>;
   using Sends = lockstep::Sends<Echo, Lapse>;
   using Calls = lockstep::Calls<lockstep::Call<Ask, Answer>>;
-  using Schema = PokeBinarySchema;
 
   std::uint64_t value = 0;
 

@@ -5,7 +5,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "lending_bfbs_generated.h"
 #include "lending_generated.h"
 #include "planted.hpp"
 
@@ -25,7 +24,6 @@ void conclude(lockstep::Context& cx, Status status, std::uint64_t reference = 0)
 // The key is the name of the customer.
 struct Account {
   static constexpr auto name = "lending.Account";
-  using Schema = ApplyBinarySchema;
   using Keys = lockstep::StringKeys<16>;
   using Accepts = lockstep::Accepts<Fund>;
   using Receives = lockstep::Receives<Debit, Credit>;
@@ -75,7 +73,6 @@ struct Asset {
 
 struct Bank {
   static constexpr auto name = "lending.Bank";
-  using Schema = ApplyBinarySchema;
   using Accepts = lockstep::Accepts<Supply, Appraise, Revalue, Apply, Pledge, Release, Draw, Repay, Extend, Foreclose>;
   using Receives = lockstep::Receives<Mature>;
   using Calls = lockstep::Calls<lockstep::Call<Debit, Debited>, lockstep::Call<Credit, Credited>>;

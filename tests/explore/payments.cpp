@@ -6,7 +6,6 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 
-#include "payments_bfbs_generated.h"
 #include "payments_generated.h"
 #include "planted.hpp"
 
@@ -16,7 +15,6 @@ constexpr auto authorization_lifetime = std::chrono::days(7);
 
 struct Card {
   static constexpr auto name = "payments.Card";
-  using Schema = AuthorizeBinarySchema;
   using Accepts = lockstep::Accepts<OpenCard, Repay>;
   using Receives = lockstep::Receives<Hold, Release, Debit, Credit>;
   using Creates = lockstep::Creates<OpenCard>;
@@ -67,7 +65,6 @@ struct Card {
 
 struct BankAccount {
   static constexpr auto name = "payments.BankAccount";
-  using Schema = AuthorizeBinarySchema;
   using Receives = lockstep::Receives<Transfer>;
 
   std::int64_t cents = 0;
@@ -80,7 +77,6 @@ struct BankAccount {
 
 struct Merchant {
   static constexpr auto name = "payments.Merchant";
-  using Schema = AuthorizeBinarySchema;
   using Accepts =
       lockstep::Accepts<Enroll, Authorize, Extend, Capture, Reverse, Refund, Dispute, Withdraw, Concede, PayOut>;
   using Receives = lockstep::Receives<Expire>;

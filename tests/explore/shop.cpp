@@ -5,14 +5,12 @@
 #include <lockstep/run.hpp>
 
 #include "planted.hpp"
-#include "shop_bfbs_generated.h"
 #include "shop_generated.h"
 
 namespace shop {
 
 struct Customer {
   static constexpr auto name = "shop.Customer";
-  using Schema = PlaceBinarySchema;
   using Accepts = lockstep::Accepts<Deposit>;
   using Receives = lockstep::Receives<Charge, Refund>;
   using Creates = lockstep::Creates<Deposit>;
@@ -38,7 +36,6 @@ struct Customer {
 
 struct Shop {
   static constexpr auto name = "shop.Shop";
-  using Schema = PlaceBinarySchema;
   using Keys = lockstep::Keys<1, 10>;
   using Accepts = lockstep::Accepts<Restock, Place, Pay, Return, Cancel, Ship>;
   using Receives = lockstep::Receives<Expire>;

@@ -3,7 +3,6 @@
 #include <lockstep/run.hpp>
 
 #include "planted.hpp"
-#include "tickets_bfbs_generated.h"
 #include "tickets_generated.h"
 
 namespace tickets {
@@ -15,7 +14,6 @@ struct Wallet {
   static constexpr auto name = "tickets.Wallet";
   using Accepts = lockstep::Accepts<TopUp>;
   using Receives = lockstep::Receives<Charge>;
-  using Schema = HoldBinarySchema;
 
   std::uint64_t cents = 0;
   std::uint64_t spent = 0;
@@ -51,7 +49,6 @@ struct Show {
   using Accepts = lockstep::Accepts<Hold, Pay, Release>;
   using Receives = lockstep::Receives<Expire>;
   using Calls = lockstep::Calls<lockstep::Call<Charge, Charged>>;
-  using Schema = HoldBinarySchema;
 
   std::uint64_t last_hold = 7000;
   lockstep::Map<std::uint64_t, Booking> bookings;

@@ -19,8 +19,8 @@ venue = f"{build}/examples/venue/venue"
 hosted = [f"{build}/tests/programs/hosted/hosted-{release}" for release in (1, 2)]
 game = f"{build}/examples/game/game"
 worlds = [f"{build}/tests/programs/world/world-{release}" for release in (1, 2)]
-canvas, cards, echo, market, poison, shop = (
-    f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison", "shop")
+canvas, cards, echo, market, poison, shop, vault = (
+    f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison", "shop", "vault")
 )
 cards_fixed = f"{cards}-2"
 hosted_road = f"{build}/tests/programs/cards/hosted_road"

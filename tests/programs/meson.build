@@ -13,6 +13,7 @@ subdir('inspected')
 subdir('market')
 subdir('poison')
 subdir('shop')
+subdir('vault')
 subdir('world')
 
 # The tests share one installed SDK and one compiled TypeScript client.

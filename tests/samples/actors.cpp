@@ -7,7 +7,6 @@
 #include <ranges>
 
 #include "samples_generated.h"
-#include "schema_bfbs_generated.h"
 
 namespace samples {
 
@@ -155,7 +154,6 @@ struct Exchange {  // Has no state. Clients query Exchange/0.
   static constexpr auto name = "market.Exchange";
   static constexpr bool queries_initial_state = true;
   using Accepts = lockstep::Accepts<ListTickers>;
-  using Schema = OrderBinarySchema;
 
   void on(const ListTickers& m, lockstep::GlobalQuery& q) const {
     const auto symbols = q.list<Book>(flatbuffers::GetStringView(m.from()));
@@ -204,7 +202,6 @@ struct Market {
   static constexpr auto name = "market.Market";
   using Accepts = lockstep::Accepts<Sell, GetPrice>;
   using PublicStreams = lockstep::PublicStreams<"trades">;
-  using Schema = OrderBinarySchema;  // The root_type of this schema is Order.
 
   std::int64_t price = 0;
   lockstep::Stream<1 << 20, Trade> trades;  // Holds 1 MiB of events.

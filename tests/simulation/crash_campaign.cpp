@@ -9,7 +9,7 @@
 
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
-#include "test_messages_bfbs_generated.h"
+#include "test_messages_generated.h"
 #include "tests/simulation/simulated_connection.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
@@ -53,7 +53,6 @@ struct Diary {
   using Calls = lockstep::Calls<Call<Pass, Count>>;
   using Sends = lockstep::Sends<Bump>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
-  using Schema = OrderBinarySchema;
 
   Vector<std::uint64_t> operations;
   std::int64_t digest = 0;

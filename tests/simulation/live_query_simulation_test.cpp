@@ -3,7 +3,7 @@
 #include <doctest/doctest.h>
 
 #include "runtime/testing/perimeter_fixture.hpp"
-#include "test_messages_bfbs_generated.h"
+#include "test_messages_generated.h"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::live_query_simulation_test {
@@ -20,7 +20,6 @@ std::uint64_t query_runs = 0;
 struct Meter {
   static constexpr auto name = "meter";
   using Accepts = lockstep::Accepts<Do, GetBalance, Deposit, Look>;
-  using Schema = OrderBinarySchema;
 
   std::int64_t count = 0;
   std::uint64_t is_locked = 0;

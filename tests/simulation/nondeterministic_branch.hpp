@@ -13,7 +13,6 @@ struct BiasedBranch {
 
   static constexpr auto name = bank::Branch::name;
   using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance>;
-  using Schema = bank::DepositBinarySchema;
 
   lockstep::Map<std::uint64_t, std::int64_t> accounts;
 

@@ -101,7 +101,6 @@ struct Sender {
   using Accepts = lockstep::Accepts<kv::IncrBy, kv::Get>;
   using Receives = lockstep::Receives<kv::Bulk>;
   using Sends = lockstep::Sends<kv::Bulk>;
-  using Schema = kv::SetBinarySchema;
   std::int64_t count = 0;
 
   void on(const kv::IncrBy&, Context& cx) {

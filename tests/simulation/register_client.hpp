@@ -13,7 +13,6 @@ namespace lockstep::testing {
 struct Register {
   static constexpr auto name = "simulated.Register";
   using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance, bank::GetTotal>;
-  using Schema = bank::DepositBinarySchema;
 
   std::int64_t value = 0;
 

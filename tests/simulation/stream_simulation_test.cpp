@@ -4,7 +4,7 @@
 
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
-#include "test_messages_bfbs_generated.h"
+#include "test_messages_generated.h"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::stream_simulation_test {
@@ -24,7 +24,6 @@ struct Ticker {
   using Accepts = lockstep::Accepts<Do>;
   using Keys = lockstep::Keys<0, 9>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
-  using Schema = OrderBinarySchema;
 
   Array<std::int64_t, Release> counts;
   Stream<Release * 65'536, Count> feed;

@@ -26,7 +26,6 @@ struct Branch {
   static constexpr auto name = "bank.Branch";
   using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance>;
   using Receives = lockstep::Receives<bank::Accrue>;
-  using Schema = bank::Branch::Schema;
 
   // The balance, stored multiplied by the release number N so that each upgrade must migrate it. One actor per client.
   std::int64_t units = 0;

@@ -150,7 +150,7 @@ Result<std::uint32_t> find_message_type(const ActorType& actor, const MessageOpt
   std::vector<std::string> available;
   const char* hint = "";
   for (const Handler& handler : actor.handlers) {
-    if (!handler.from_clients) continue;
+    if (!handler.is_accepted()) continue;
     const bool is_named = handler.message_name == options.message;
     if (handler.is_query() == options.is_query) {
       if (is_named) return handler.message_type;
@@ -224,9 +224,9 @@ Result<void> send_and_print(const Application& application, const MessageOptions
   const auto type = LOCKSTEP_TRY(find_message_type(*actor.type, options));
   const auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
   if (decoder.name(type).empty())
-    return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to "
-                                              "the actor (see docs/guides/actors.md)",
-                                              options.message));
+    return fail(
+        ErrorCode::usage,
+        fmt::format("cannot encode {} from JSON without its schema; compile it with lockstep-flatc", options.message));
   const auto payload =
       LOCKSTEP_TRY(decoder.encode(type, options.fields == "-" ? read_standard_input() : options.fields));
 
@@ -267,7 +267,7 @@ struct SubscribeOptions {
 Result<void> check_stream_name(const ActorType& actor, const std::string& name) {
   std::vector<std::string> available;
   for (const auto& stream : actor.streams)
-    if (stream.is_public) available.emplace_back(stream.name);
+    if (stream.is_public()) available.emplace_back(stream.name);
   if (std::ranges::count(available, name) != 0) return {};
   return fail(ErrorCode::usage, fmt::format("{} has no public stream '{}'; available streams: {}", actor.name, name,
                                             choices_text(available)));

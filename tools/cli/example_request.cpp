@@ -83,7 +83,7 @@ std::optional<ExampleRequest> example_request(const Application& application) {
     for (const ActorType& actor : application.actors()) {
       for (const Handler& handler : actor.handlers) {
         const fbs::Object* const type = application.message_types().find(handler.message_type);
-        if (type == nullptr || !handler.from_clients || actor.is_link() || (must_create && !handler.creates)) continue;
+        if (type == nullptr || !handler.is_accepted() || actor.is_link() || (must_create && !handler.creates)) continue;
         return ExampleRequest{
             fmt::format("/v1/{}/{}/{}", http::escape_segment(actor.name), actor.keys.example(), type->name),
             example_json(*type)};

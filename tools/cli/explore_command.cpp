@@ -49,7 +49,7 @@ ExploredHandler explored_handler(const Application& application, const explore::
                                : type != nullptr                     ? type->name.c_str()
                                                                      : "of an unknown type";
       explored.results.emplace_back(reply_text(name, key.result == Tally::Result::refusal), count);
-    } else if (trap != TrapKind::refused || !handler.from_clients) {
+    } else if (trap != TrapKind::refused || !handler.is_accepted()) {
       explored.results.emplace_back(fmt::format("trap {}", trap_name(trap)), count);
     }
   }

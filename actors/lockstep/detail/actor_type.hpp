@@ -15,12 +15,14 @@
 #include <type_traits>
 #include <vector>
 
+#include "lockstep/access.hpp"
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/detail/message.hpp"
+#include "lockstep/detail/named_fields.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
 #include "lockstep/exemption.hpp"
@@ -40,6 +42,7 @@ struct DeclaredReply {
   std::uint32_t message_type = 0;  ///< 0 for no reply.
   const char* message_name = nullptr;
   bool is_refusal = false;
+  BinarySchema schema = {};
 };
 
 /// Dispatches one message type to one actor type. `reply` is set for a read-only query, and `handle` for any other
@@ -50,7 +53,7 @@ struct Handler {
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
   void (*handle)(std::byte* root, const std::byte* payload, Transaction&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, GlobalQuery&) = nullptr;
-  bool from_clients = false;                    ///< The message is listed in Accepts.
+  Access access = Access::none;
   bool creates = false;                         ///< The message creates the actor if it does not exist.
   bool is_global = false;                       ///< The query takes a GlobalQuery.
   bool is_transaction = false;                  ///< The handler takes a Transaction.
@@ -60,7 +63,10 @@ struct Handler {
   detail::Probe* (*start_probes)(const std::byte* root, const std::byte* payload, detail::Probe* next) = nullptr;
   /// Stores an address at `next` for each PrefetchActor of the message, and returns their end. Null if there is none.
   ShortAddress* (*name_actors)(const std::byte* payload, ShortAddress* next) = nullptr;
+  BinarySchema schema = {};
 
+  /// Returns true if the message is listed in Accepts.
+  [[nodiscard]] constexpr bool is_accepted() const { return access != Access::none; }
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
 };
@@ -73,6 +79,7 @@ struct CallType {
   const char* answer_name = nullptr;
   std::uint32_t answer_bytes = 0;  ///< Maximum size of the answer.
   Handler outcome = {};            ///< Runs answered() or failed(). Its payload is the Delivery.
+  BinarySchema answer_schema = {};
 };
 
 /// The overloads of an actor type's invariants() or idle_invariants(). Either may be null.
@@ -176,9 +183,11 @@ consteval bool check_handler() {
 }
 
 template <class Outcome>
-inline constexpr DeclaredReply declared_reply{message_id<Outcome>, Outcome::GetFullyQualifiedName()};
+inline constexpr DeclaredReply declared_reply{message_id<Outcome>, Outcome::GetFullyQualifiedName(), false,
+                                              schema_of<Outcome>()};
 template <class Error>
-inline constexpr DeclaredReply declared_reply<Refusal<Error>>{message_id<Error>, Error::GetFullyQualifiedName(), true};
+inline constexpr DeclaredReply declared_reply<Refusal<Error>>{message_id<Error>, Error::GetFullyQualifiedName(), true,
+                                                              schema_of<Error>()};
 template <>
 inline constexpr DeclaredReply declared_reply<void>{};
 
@@ -212,7 +221,7 @@ inline constexpr std::span<const DeclaredReply> replies_of = [] {
 /// Makes the handler of a client's message fail if its outcome is not in `declared`.
 struct ReplyCheck {
   static void run(const Context& cx, std::span<const DeclaredReply> declared) {
-    if (cx.sender().type == 0) run(cx.stage_, declared);
+    if (cx.is_from_client()) run(cx.stage_, declared);
   }
   static void run(const Query& query, std::span<const DeclaredReply> declared) { run(query.stage_, declared); }
   static void run(const EffectStage& stage, std::span<const DeclaredReply> declared);
@@ -297,7 +306,8 @@ ShortAddress* name_actors(const std::byte* payload, ShortAddress* next) {
 template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
-  result.from_clients = AcceptsOf<A>::template contains<M>;
+  result.access = checked_access<A, AcceptsOf<A>::template access_to<M>>();
+  result.schema = schema_of<M>();
   result.replies = replies_of<A, M>;
   result.keys = key_rule<A>();
   if constexpr (requires { typename A::Prefetches; }) {
@@ -326,8 +336,8 @@ consteval Handler handler() {
 template <class A, class Accepted, class Received>
 struct HandlerTable;
 template <class A, class... As, class... Rs>
-struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
-  static_assert(!(Accepts<As...>::template contains<Rs> || ...),
+struct HandlerTable<A, MessageList<As...>, Receives<Rs...>> {
+  static_assert(!(MessageList<As...>::template contains<Rs> || ...),
                 "lockstep: a message is listed in both Accepts and Receives; keep it in Accepts if clients may send "
                 "it, and otherwise in Receives");
   static constexpr std::array<Handler, MessageList<As..., Rs...>::count> value{handler<A, As>()...,
@@ -376,9 +386,11 @@ consteval CallType call_type(Call<Request, Answer, answer_bytes>) {
   Handler outcome{.message_type = message_id<Request>, .message_name = Request::GetFullyQualifiedName()};
   if constexpr (HandlesOutcomes<A, Request, Answer>) outcome.handle = handle_outcome<A, Request, Answer>;
   outcome.is_transaction = !HandlesOutcomes<A, Request, Answer, Context>;
+  outcome.schema = schema_of<Request>();
   return {outcome.message_type, outcome.message_name,
           message_id<Answer>,   Answer::GetFullyQualifiedName(),
-          answer_bytes,         outcome};
+          answer_bytes,         outcome,
+          schema_of<Answer>()};
 }
 
 template <class A, class List>
@@ -561,7 +573,7 @@ consteval ActorType make_actor_type() {
                     "lockstep: queries_initial_state cannot be combined with start(), which a query cannot run");
       result.queries_initial_state = A::queries_initial_state;
     }
-    result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;
+    result.handlers = HandlerTable<A, typename AcceptsOf<A>::Messages, ReceivesOf<A>>::value;
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
     if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;
     if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});

@@ -30,8 +30,7 @@ struct Delivery {
   Address sender = {};
   TimerId timer = TimerId::none;  ///< The timer that fired, or that scheduled a MessageRole::retry.
   MessageRole role = MessageRole::plain;
-  /// True if the original request or timer has caused more undelivered messages than Limits::cascade_bytes allows. To
-  /// stop that growth, the handler may send only one new message.
+  /// True if the original request or timer has caused more messages than Limits::cascade_bytes allows.
   bool is_runaway = false;
   TrapKind failure = TrapKind::none;  ///< Why the called actor failed, if this message reports a failed call.
   bool is_invoked = false;            ///< `sender` runs this handler with Transaction::invoke().

@@ -6,18 +6,33 @@
 #include <array>
 #include <cstring>
 #include <optional>
+#include <span>
 #include <string_view>
 #include <tuple>
 
 #include "lockstep/detail/table_encoder.hpp"
 
 namespace lockstep {
+
+/// A binary FlatBuffers schema (.bfbs).
+using BinarySchema = std::span<const unsigned char>;
+
 namespace detail {
 
 /// lockstep-flatc specialises this for each message. A specialisation has the template `Fields`, with one member per
-/// field, and tie(), which lists those members.
+/// field, tie(), which lists those members, and the `schema` of the message's file.
 template <class M>
 struct FieldList {};
+
+/// Returns the schema of the file that defines M, with all that it includes. It is empty for the output of plain flatc.
+template <class M>
+consteval BinarySchema schema_of() {
+  if constexpr (requires { FieldList<M>::schema; }) {
+    return FieldList<M>::schema;
+  } else {
+    return {};
+  }
+}
 
 /// True if table() may keep a reference to the argument: as in its other overload, a variable that it cannot copy.
 template <class Arg>

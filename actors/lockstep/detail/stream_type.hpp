@@ -8,8 +8,10 @@
 #include <array>
 #include <span>
 #include <string_view>
+#include <utility>
 
 #include "lockstep/detail/declares.hpp"
+#include "lockstep/detail/named_fields.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/stream.hpp"
 
@@ -20,18 +22,20 @@ struct EventType {
   const char* name = nullptr;
   /// Calls the actor's may_read() for one event. Null if every subscriber gets all events.
   bool (*may_read)(const std::byte* root, const std::byte* message, const Query&) = nullptr;
+  BinarySchema schema = {};
 };
 
 struct StreamType {
   std::uint32_t id = 0;  ///< The name_id() of `name`.
   std::string_view name = {};
   std::uint32_t offset = 0;  ///< Position in the actor struct, in bytes.
-  bool is_public = false;
+  Access access = Access::none;
   bool is_held = false;
   std::span<const EventType> events = {};
   /// Asks the actor's may_read() whether a client is allowed to subscribe to this stream. May be null.
   bool (*may_read)(const std::byte* root, std::string_view stream, const Query&) = nullptr;
 
+  [[nodiscard]] constexpr bool is_public() const { return access != Access::none; }
   [[nodiscard]] const detail::EventLog& log_in(const std::byte* root) const {
     return *reinterpret_cast<const detail::EventLog*>(root + offset);
   }
@@ -88,7 +92,7 @@ bool may_read_event(const std::byte* root, const std::byte* message, const Query
 
 template <class A, class E>
 consteval EventType event_type() {
-  EventType result{message_id<E>, E::GetFullyQualifiedName()};
+  EventType result{.id = message_id<E>, .name = E::GetFullyQualifiedName(), .schema = schema_of<E>()};
   if constexpr (ChecksRead<A, E>) result.may_read = may_read_event<A, E>;
   return result;
 }
@@ -105,11 +109,11 @@ struct EventTable<A, BasicStream<is_held, bytes, Events...>> {
 };
 
 template <class A>
-consteval auto public_stream_names() {
+consteval auto public_streams_of() {
   if constexpr (requires { typename A::PublicStreams; }) {
-    return A::PublicStreams::names;
+    return typename A::PublicStreams{};
   } else {
-    return PublicStreams<>::names;
+    return PublicStreams<>{};
   }
 }
 
@@ -139,7 +143,7 @@ struct StreamSearch {
       StreamType stream{.id = name_id(name),
                         .name = name,
                         .offset = offset,
-                        .is_public = std::ranges::count(public_stream_names<A>(), name) != 0,
+                        .access = checked_access<A, public_streams_of<A>().access_to(name)>(),
                         .is_held = Field::retention.is_held,
                         .events = EventTable<A, Field>::value};
       if constexpr (ChecksRead<A, std::string_view>) stream.may_read = may_read_stream<A>;
@@ -171,7 +175,7 @@ struct StreamTable {
   }();
   static_assert(have_distinct_ids(value),
                 "lockstep: two streams of an actor have the same name or name hash; rename one");
-  static_assert(std::ranges::count(value, true, &StreamType::is_public) == std::ssize(public_stream_names<A>()),
+  static_assert(std::cmp_equal(std::ranges::count_if(value, &StreamType::is_public), public_streams_of<A>().count),
                 "lockstep: PublicStreams lists a name twice, or a name that is not a stream field of the actor");
   static_assert(all.capacity_bytes <= arena_bytes / 2,
                 "lockstep: an actor's streams exceed half of its arena; raise `static constexpr std::uint64_t "

@@ -8,6 +8,7 @@
 
 #include "actors/src/messages/canonical_schema.hpp"
 #include "actors/src/state/conversion_plan.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {
@@ -38,12 +39,15 @@ Manifest::Properties schema_members(const Manifest::Properties& all, const std::
 
 /// The manifests of this execution version and later list hooks and declarations.
 constexpr std::uint32_t first_version_with_hooks = 9;
+/// Before this execution version, users had all the access that services had.
+constexpr std::uint32_t first_version_with_access = 9;
 
 /// Lists the changes between two manifests, except for those that the plan describes in its own words.
 std::vector<std::string> listed_changes(const Manifest& before, const Manifest& after) {
   std::vector<std::string> changes = compare(before, after);
   std::erase_if(changes, [](const std::string& change) {
-    return change.contains(": hook ") || change.contains(": former name ") || change.contains(": declaration ");
+    return change.contains(": hook ") || change.contains(": former name ") || change.contains(": declaration ") ||
+           change.contains(": access to ");
   });
   return changes;
 }
@@ -79,6 +83,7 @@ class UpgradePlanner {
     }
     if (scope_ == PlanScope::upgrade) check_names();
     if (has_actors && plan_.to < plan_.from) check_rollback();
+    if (scope_ == PlanScope::upgrade) list_access_changes();
     warn_of_ambiguous_names();
     return std::move(plan_);
   }
@@ -268,7 +273,8 @@ class UpgradePlanner {
   /// A new or changed start() usually sets a timer for a new message.
   void warn_of_start(const ActorType& actor) {
     const auto is_new_message = [&](const Handler& handler) {
-      return !handler.from_clients && property(before_, actor, fmt::format("message {}", handler.message_name)).empty();
+      return !handler.is_accepted() &&
+             property(before_, actor, fmt::format("message {}", handler.message_name)).empty();
     };
     const bool is_new =
         old_version() >= first_version_with_hooks && property(before_, actor, "declaration start()").empty();
@@ -394,11 +400,45 @@ class UpgradePlanner {
     for (const auto& [message, use] : properties_under(before_, fmt::format("actor {}: message ", actor.name))) {
       if (!use.starts_with("Accepts") || retires(actor, message)) continue;
       const Handler* const handler = application_.find(actor.id, name_id(message));
-      if (handler != nullptr && handler->from_clients && handler->is_query() == use.contains("query")) continue;
+      if (handler != nullptr && handler->is_accepted() && handler->is_query() == use.contains("query")) continue;
       reject(
           "actor {0}: old clients can no longer send the {1} {2}; keep its handler, or add `using Retires = "
           "lockstep::Retires<\"{2}\">;` to the actor",
           actor.name, use.contains("query") ? "query" : "request", message);
+    }
+  }
+
+  /// Returns the Access that the old release gave to "message NAME" or "stream NAME".
+  [[nodiscard]] Access old_access(const ActorType& actor, const std::string& subject) const {
+    const std::string use = property(before_, actor, subject);
+    if (!use.starts_with("Accepts") && use != "public") return Access::none;
+    if (old_version() < first_version_with_access) return Access::users;
+
+    const std::string text = property(before_, actor, "access to " + subject);
+    if (text.empty()) return Access::services;
+    return text == access_text(Access::owner) ? Access::owner : Access::users;
+  }
+
+  /// Lists each message and stream to which users gain or lose access.
+  void list_access_changes() {
+    for (const ActorType& actor : application_.actors()) {
+      if (actor.is_link()) continue;  // It has always admitted only the relay.
+      std::vector<std::string> lost;
+      const auto compare_access = [&](const std::string& subject, Access access) {
+        const Access old = old_access(actor, subject);
+        if (old == access || std::max(old, access) <= Access::services) return;
+        plan_.changes.push_back(fmt::format("actor {}: {} is open to {}, instead of {}", actor.name, subject,
+                                            access_text(access), access_text(old)));
+        if (access < old) lost.push_back(subject);
+      };
+
+      for (const Handler& handler : actor.handlers)
+        compare_access(fmt::format("message {}", handler.message_name), handler.access);
+      for (const StreamType& stream : actor.streams)
+        compare_access(fmt::format("stream {}", stream.name), stream.access);
+      if (!lost.empty())
+        warn("actor {}: users with signed tokens lose access to {}; to keep it, use ForUsers or for_users()",
+             actor.name, join(lost, ", "));
     }
   }
 
@@ -484,7 +524,7 @@ class UpgradePlanner {
           check(name, actor.name);
       for (const Handler& handler : actor.handlers)
         for (const auto& [name, use] : messages)
-          if (handler.from_clients && !messages.contains(handler.message_name) && use.starts_with("Accepts"))
+          if (handler.is_accepted() && !messages.contains(handler.message_name) && use.starts_with("Accepts"))
             check(name, handler.message_name);
     }
   }

@@ -5,7 +5,6 @@
 
 #include <stdexcept>
 
-#include "drawing_bfbs_generated.h"
 #include "drawing_generated.h"
 #include "lockstep/actor.hpp"
 
@@ -13,11 +12,10 @@ namespace lockstep::drawing {
 
 struct Canvas {
   static constexpr auto name = "test.Canvas";
-  using Accepts = lockstep::Accepts<Drawing, Search, Index, Entry, Rank>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Drawing, Search, Index, Entry, Rank>>;
   using Receives = lockstep::Receives<Options>;
-  using PublicStreams = lockstep::PublicStreams<"drawings">;
+  using PublicStreams = lockstep::PublicStreams<lockstep::for_users("drawings")>;
   using Keys = lockstep::Keys<0, 9>;
-  using Schema = DrawingBinarySchema;
 
   Stream<4096, Drawing> drawings;
 

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from node import Node, Redis, run
-from programs import bank, kv, ledgers
+from programs import bank, echo, ledgers
 from support import Dev, contents, fails, reload, run_json, serve, with_resp
 from token_connections import Native, connect_http, get, no_session, token_expired, unauthenticated, verifications
 from tokens import Issuer, base64url, first_user, require_signed_tokens
@@ -105,12 +105,12 @@ def redis_with(node, token):
 
 def test_redis_connections_end_unless_they_renew(issuer):
     token = issuer.token("alice")
-    with serve(kv, "data", *issuer.flags, *with_resp) as node:
-        client = Redis(node.port("resp"))
-        commands = (["AUTH", issuer.token("alice", -1)], ["GET", "a"], ["HELLO", 2, "AUTH", "", token], ["SET", "a", 1])
+    with serve(echo, "data", *issuer.flags, *with_resp) as node:
+        client, relay = Redis(node.port("resp")), ["RELAY", 0, "a"]
+        commands = (["AUTH", issuer.token("alice", -1)], relay, ["HELLO", 2, "AUTH", "", token], relay)
         client.send(b"".join(Redis.encode(*words) for words in commands))
         replies = [str(client.read()) for _ in commands]
-        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2] and replies[3] == "OK"
+        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2] and replies[3] == "b'a'"
 
         def connect_two(short):
             renewed, expiring = redis_with(node, short), redis_with(node, short)
@@ -162,6 +162,8 @@ def test_incomplete_settings_are_rejected(issuer):
     fails(2, ["--token-audience"], *check, *issuer.flags[:4])
     fails(2, ["--jwks"], *check, *issuer.flags[2:])
     fails(2, ["--allow-plaintext-tokens"], *check, *issuer.flags, "--listen", "192.0.2.1:1")
+    public = "--listen", "192.0.2.1:1", "--allow-plaintext-tokens", "--allow-anonymous"
+    fails(2, ["an anonymous client counts as a service"], *check, *issuer.flags, *public)
     issuer.jwks.unlink()
     fails(2, ["JWKS file", "does not exist"], bank, "serve", "--data", "data", *issuer.flags)
 

@@ -23,7 +23,7 @@ def build(module_work):
         flags = run("pkg-config", "--cflags", "--libs", "lockstep", *packages.split(), PKG_CONFIG_PATH=search_path)
         flags = flags.replace("-I/usr/include/", "-isystem/usr/include/").split()
         program = f"{module_work}/{source.stem}"
-        run(*compiler.split(), *STRICT.split(), f"-I{module_work}", source, *more, *flags, "-o", program)
+        run(*compiler.split(), *STRICT.split(), "-g", f"-I{module_work}", source, *more, *flags, "-o", program)
         return program
 
     return build_program

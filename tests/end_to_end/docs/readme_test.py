@@ -97,7 +97,9 @@ def compile_actor(further_fields="", status=0):
     """Compiles the README's actor, and returns the compiler's messages."""
     (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
     Path("bank.cpp").write_text(code.replace("struct Wallet {", "struct Wallet {" + further_fields))
-    run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/wallets.fbs")
+    (schema,) = re.findall(r"```fbs\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
+    Path("wallets.fbs").write_text(schema)
+    run(f"{root}/schemas/lockstep-flatc", "wallets.fbs")
     return capture(
         *compiler.split(),
         "-std=c++23",

@@ -55,7 +55,7 @@ def check_web_server(url):
 
 def check_stranger(url, account):
     visitor = json.loads(run("curl", "-fsS", "-XPOST", "-H", f"Origin: {url}", f"{url}/sign-in"))
-    for token, error in ((visitor["token"], "NotAllowed"), (None, "unauthenticated")):
+    for token, error in ((visitor["token"], "does not admit this client"), (None, "unauthenticated")):
         with lockstep.Client(visitor["members"], token=token, timeout=timeout_s) as client:
             with pytest.raises(lockstep.RequestFailed) as failure:
                 client.query("matching.Account", account, "matching.ListOrders")

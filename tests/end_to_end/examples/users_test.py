@@ -30,9 +30,7 @@ class Example:
         connection = http.client.HTTPConnection(self.node.addresses["http"], timeout=timeout_s)
         headers = {"Authorization": "Bearer " + self._tokens[user]} if user else {}
         connection.request(method, path, json.dumps(fields) if fields else None, headers)
-        response = connection.getresponse()
-        self.error = "" if response.status == 200 else response.read().decode()
-        return response.status
+        return connection.getresponse().status
 
 
 @pytest.mark.parametrize(
@@ -40,15 +38,6 @@ class Example:
 )
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     example, document = Example(program), json.loads(run(program, "openapi"))
-
-    # may_read() runs only in an actor that exists.
-    creator = {accounts: "Ledger/0/Post", outbox: "Payments/0/Pay", regions: "Branch/0/Deposit"}.get(program)
-    if creator:
-        assert example.status(None, "/v1/" + creator, **{"cents" if program == regions else "amount": 1}) == 200
-    if program == ledger_example:
-        assert example.status(None, "/v1/Ledger/0/Open", accounts=[]) == 200
-    if program == venue:
-        assert example.status(None, "/v1/Book/0/CancelAll", account="a") == 200
 
     def smallest(schema):
         if "$ref" in schema:
@@ -65,18 +54,17 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
             assert example.status(alice, path, "GET") == 403, path
         elif "post" in methods:
             fields = smallest(methods["post"]["requestBody"]["content"]["application/json"]["schema"])
-            assert example.status(alice, path, **fields) in (404, 409), path
-            assert any(word in example.error for word in ("no_actor", "NotAllowed", "NotWorker", "not allowed")), path
+            assert example.status(alice, path, **fields) == 403, path
 
 
 def test_a_user_pays_from_its_own_wallet_into_an_existing_one():
     status = Example(wallets).status
     assert status(None, f"/v1/Wallet/{alice}/Deposit", cents=5) == 200
-    assert status(alice, f"/v1/Wallet/{alice}/Deposit", cents=5) == 409
+    assert status(alice, f"/v1/Wallet/{alice}/Deposit", cents=5) == 403
     assert status(alice, f"/v1/Wallet/{alice}/Pay", to=bob, cents=0) == 409
     assert status(None, f"/v1/Wallet/{bob}/Deposit", cents=0) == 200
-    assert [status(user, f"/v1/Wallet/{alice}/Pay", to=bob, cents=1) for user in (alice, bob)] == [200, 409]
-    assert [status(user, f"/v1/Wallet/{alice}/GetBalance") for user in (alice, bob)] == [200, 409]
+    assert [status(user, f"/v1/Wallet/{alice}/Pay", to=bob, cents=1) for user in (alice, bob)] == [200, 403]
+    assert [status(user, f"/v1/Wallet/{alice}/GetBalance") for user in (alice, bob)] == [200, 403]
 
 
 def test_a_user_creates_no_order_book():

@@ -16,7 +16,6 @@ struct SecondBranch {
   using Accepts = lockstep::Accepts<Deposit, Transfer>;
   using Receives = Branch::Receives;
   using Calls = Branch::Calls;
-  using Schema = Branch::Schema;
   using Retires = lockstep::Retires<"accounts", "unsettled_cents", "completed", "refunded", "settlements",
                                     "regions.GetBalance", "regions.GetTotal">;
 

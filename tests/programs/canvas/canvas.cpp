@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "protocols/json/testing/canvas.hpp"
 
-#include "catalog_bfbs_generated.h"
 #include "catalog_generated.h"
 #include "lockstep/run.hpp"
 
@@ -15,7 +14,6 @@ struct ShelfActor {
                                     lockstep::ReplyTo<old::Item, void>, lockstep::ReplyTo<Shelf, old::Item>>;
   using PublicStreams = lockstep::PublicStreams<"items">;
   using Keys = lockstep::StringKeys<16>;
-  using Schema = ItemBinarySchema;
 
   lockstep::Stream<4096, Item> items;
 

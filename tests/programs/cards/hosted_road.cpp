@@ -31,7 +31,6 @@ template <class Object>
 struct HostedRoad {
   static constexpr auto name = Road::name;
   using Accepts = Road::Accepts;
-  using Schema = Issuer::Schema;
 
   lockstep::Hosted<Object> booth;
 

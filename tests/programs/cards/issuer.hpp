@@ -9,7 +9,6 @@
 #include <ctime>
 #include <lockstep/actor.hpp>
 
-#include "cards_bfbs_generated.h"
 #include "cards_generated.h"
 
 namespace cards {
@@ -31,7 +30,6 @@ struct Issuer {
   static constexpr auto name = "cards.Issuer";
   static constexpr std::int64_t daily_limit = 100'000;
   using Accepts = lockstep::Accepts<Purchase>;
-  using Schema = PurchaseBinarySchema;
 
   lockstep::Map<std::uint64_t, Card> cards;
 

@@ -14,7 +14,6 @@
 #include <string_view>
 
 #include "drawing_generated.h"
-#include "echo_bfbs_generated.h"
 #include "echo_generated.h"
 
 namespace echo {
@@ -24,10 +23,9 @@ using lockstep::ref;
 struct Echo {
   static constexpr auto name = "echo";
   static constexpr std::uint64_t arena_bytes = 256U << 20U;
-  using Accepts = lockstep::Accepts<Relay, Peek, FanOut, Fill>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Relay, Peek, FanOut, Fill>>;
   using Receives = lockstep::Receives<Store, Ping, Pong>;
   using Sends = lockstep::Sends<Relay, Ping, Pong>;
-  using Schema = RelayBinarySchema;
 
   lockstep::String stored;
   std::int32_t handled = 0;
@@ -56,10 +54,9 @@ struct Echo {
 /// Produces replies and events that a node cannot convert to JSON.
 struct Unprintable {
   static constexpr auto name = "echo.Unprintable";
-  using Accepts = lockstep::Accepts<Make, Show>;
-  using PublicStreams = lockstep::PublicStreams<"events">;
-  using Schema = RelayBinarySchema;
-  using Unlisted = lockstep::drawing::Index;  // No actor of this program has its Schema.
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Make, Show>>;
+  using PublicStreams = lockstep::PublicStreams<lockstep::for_users("events")>;
+  using Unlisted = lockstep::drawing::Index;  // No actor of this program lists a message of its schema.
   static constexpr std::array<Word, 2000> words = {};
 
   lockstep::Stream<16 << 10, Verbose, Ping> events;

@@ -21,7 +21,6 @@
 #include <stdexcept>
 
 #include "faults.hpp"
-#include "hosted_bfbs_generated.h"
 #include "hosted_generated.h"
 
 namespace hosted {
@@ -80,7 +79,6 @@ struct Blocks {
 struct Cache {
   static constexpr auto name = "hosted.Cache";
   using Accepts = lockstep::Accepts<Grow, GetSize, SumSizes, Scan, Stop>;
-  using Schema = StopBinarySchema;
 
   lockstep::Hosted<Blocks> memory;
 

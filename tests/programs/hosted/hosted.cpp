@@ -8,7 +8,6 @@
 #include <vector>
 
 #include "cache.hpp"
-#include "hosted_bfbs_generated.h"
 #include "hosted_generated.h"
 #include "planted_engine.hpp"
 
@@ -23,7 +22,6 @@ struct Book {
   static constexpr auto name = "hosted.Book";
   using Accepts = lockstep::Accepts<venue::Add, venue::Cancel, venue::CancelAll, venue::Top, AddThenRefuse, AddThenTrap,
                                     Stop, ListOrders>;
-  using Schema = StopBinarySchema;
 
   lockstep::Hosted<Engine> engine;
 

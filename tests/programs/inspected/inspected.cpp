@@ -20,7 +20,6 @@ struct Item {
 struct Store {
   static constexpr auto name = "store";
   using Accepts = lockstep::Accepts<Put, Erase>;
-  using Schema = PutBinarySchema;
 
   std::int64_t total = 0;
   lockstep::Fixed<2> price = *lockstep::Fixed<2>::parse("1.50");

@@ -20,7 +20,6 @@
 #include <thread>
 #include <unordered_map>
 
-#include "inspected_bfbs_generated.h"
 #include "inspected_generated.h"
 
 namespace vendored {
@@ -62,7 +61,6 @@ inline constexpr int (*callbacks[])() = {parent_process, [] { return 0; }};
 struct Linted {
   static constexpr auto name = "linted";
   using Accepts = lockstep::Accepts<Run, Done>;
-  using Schema = PutBinarySchema;
   static constexpr lockstep::Exemption exemptions[] = {lockstep::allow_library("vendored", "it only profiles itself")};
 
   std::uint64_t sum = 0;

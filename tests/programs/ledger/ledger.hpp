@@ -14,7 +14,6 @@
 #include <stdexcept>
 #include <type_traits>
 
-#include "ledger_bfbs_generated.h"
 #include "ledger_generated.h"
 
 namespace ledger {
@@ -68,7 +67,6 @@ struct Branch {
   using Accepts = std::conditional_t<Release == 1, Messages<>, Messages<GetRejected>>;
   using Receives = lockstep::Receives<Credit, Tick>;
   using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
-  using Schema = DepositBinarySchema;
 
   lockstep::Map<std::uint64_t, std::conditional_t<Release <= 2, Cents, Micros>> accounts;
   std::conditional_t<Release == 1, FirstCounters, Counters> counters;

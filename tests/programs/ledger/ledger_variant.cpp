@@ -18,7 +18,6 @@ template <unsigned hooks>
 struct Branch {
   static constexpr auto name = "ledger.Branch";
   using Accepts = lockstep::Accepts<ledger::Deposit>;
-  using Schema = ledger::DepositBinarySchema;
 
   std::int64_t digits = 0;  // Each deposit appends the release that ran it, and each hook appends a 0.
 

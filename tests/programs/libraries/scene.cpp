@@ -11,7 +11,6 @@
 #include <lockstep/run.hpp>
 
 #include "abseil_tables.hpp"
-#include "scene_bfbs_generated.h"
 #include "scene_generated.h"
 
 LOCKSTEP_FIELDS(glm::vec2, x, y);
@@ -57,7 +56,6 @@ b2Transform drop_ball(bool reads_clock) {
 struct Scene {
   static constexpr auto name = "scene";
   using Accepts = lockstep::Accepts<Step>;
-  using Schema = StepBinarySchema;
   static constexpr lockstep::Exemption exemptions[] = {
       lockstep::allow_library("box2d", "every member has the same build of Box2D"),
       lockstep::allow_call("gettimeofday", "b2Timer::*", "only Box2D's profiler uses the time"),

@@ -8,7 +8,6 @@
 #include <cstdlib>
 
 #include "faults.hpp"
-#include "market_bfbs_generated.h"
 #include "market_generated.h"
 
 namespace market {
@@ -18,7 +17,6 @@ struct Player {
   using Keys = lockstep::StringKeys<>;
   using Accepts = lockstep::Accepts<Pay, Enter, Look>;
   using Receives = lockstep::Receives<Credit, Leave>;
-  using Schema = PayBinarySchema;
 
   std::int64_t cents = 1000;
   std::uint32_t sessions = 0;

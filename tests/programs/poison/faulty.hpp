@@ -18,7 +18,6 @@
 #include <string_view>
 #include <vector>
 
-#include "poison_bfbs_generated.h"
 #include "poison_generated.h"
 
 namespace poison {
@@ -101,7 +100,6 @@ struct Faulty {
   using Receives = lockstep::Receives<Strike, Work, Beat>;
   using Sends = lockstep::Sends<Strike>;
   using Calls = lockstep::Calls<lockstep::Call<Work, Sum>>;
-  using Schema = AddBinarySchema;
   static constexpr std::uint64_t unstartable_key = 13;
 
   std::int64_t beats = 0;

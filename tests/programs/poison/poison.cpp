@@ -14,7 +14,6 @@
 #include <stdexcept>
 #include <string_view>
 
-#include "poison_bfbs_generated.h"
 #include "poison_generated.h"
 #include "tests/programs/poison/faulty.hpp"
 
@@ -27,7 +26,6 @@ constexpr std::int64_t crash_value = 666;  // The handler crashes unless POISON_
 struct Adder {
   static constexpr auto name = "adder";
   using Accepts = lockstep::Accepts<Add, Total>;
-  using Schema = AddBinarySchema;
 
   static constexpr std::int64_t dangling_value = -663;  // The handler writes to a removed element.
   static constexpr std::int64_t growth_value = -662;    // The handler uses over half of the arena.

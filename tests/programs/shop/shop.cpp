@@ -5,7 +5,6 @@
 #include <lockstep/run.hpp>
 #include <stdexcept>
 
-#include "shop_bfbs_generated.h"
 #include "shop_generated.h"
 
 namespace shop {
@@ -36,7 +35,6 @@ namespace first {
 struct Wallet {
   static constexpr auto name = "shop.Wallet";
   using Accepts = lockstep::Accepts<Deposit>;
-  using Schema = DepositBinarySchema;
 
   std::int64_t cents = 0;
   std::int64_t points = 0;
@@ -52,7 +50,6 @@ struct Wallet {
   static constexpr auto name = "shop.Wallet";
   using Accepts = lockstep::Accepts<Deposit, GetAudits>;
   using Receives = lockstep::Receives<Audit>;
-  using Schema = DepositBinarySchema;
 
   std::int64_t cents = 0;
   std::int64_t points = 0;
@@ -83,7 +80,6 @@ struct Wallet {
   using Accepts = lockstep::Accepts<Deposit, GetAudits>;
   using Receives = lockstep::Receives<Audit>;
   using Retires = lockstep::Retires<"cents">;
-  using Schema = DepositBinarySchema;
 
   std::int64_t mills = 0;
   std::int64_t points = 0;
@@ -126,7 +122,6 @@ struct Wallet {
   using Accepts = lockstep::Accepts<Deposit, GetAudits>;
   using Receives = lockstep::Receives<Audit>;
   using Sends = lockstep::Sends<MovePoints, Earn>;
-  using Schema = DepositBinarySchema;
 
   std::int64_t mills = 0;
   std::int64_t points = 0;
@@ -154,7 +149,6 @@ struct Account {
   using Receives = lockstep::Receives<Audit>;
   using Retires = lockstep::Retires<"points">;
   using Sends = lockstep::Sends<Earn>;
-  using Schema = DepositBinarySchema;
 
   std::int64_t mills = 0;
   Auditor auditor;
@@ -176,7 +170,6 @@ struct Account {
   using Accepts = lockstep::Accepts<Deposit, GetAudits>;
   using Retires = lockstep::Retires<"shop.Audit">;
   using Sends = lockstep::Sends<Earn>;
-  using Schema = DepositBinarySchema;
 
   std::int64_t mills = 0;
   Auditor auditor;

@@ -4,7 +4,6 @@
 
 #include <vector>
 
-#include "world_bfbs_generated.h"
 #include "world_generated.h"
 #if WORLD_RELEASE == 1
 #include "examples/game/bot.hpp"
@@ -18,7 +17,6 @@ namespace world {
 
 struct Arena {
   static constexpr auto name = "world.Arena";
-  using Schema = AdvanceBinarySchema;
   using Accepts = lockstep::Accepts<Advance, Look>;
 
   lockstep::Hosted<game::Physics> physics;

@@ -3,14 +3,12 @@
 namespace project_name {
 
 void Counter::on(const Add& m, lockstep::Context& cx) {
-  if (!may_use(cx)) return cx.refuse<NotAllowed>();
   total += m.amount();
   added += m.amount();
   cx.reply<Total>({.value = total});
 }
 
 void Counter::on(const Get&, lockstep::Query& q) const {
-  if (!may_use(q)) return q.refuse<NotAllowed>();
   q.reply<Total>({.value = total});
 }
 

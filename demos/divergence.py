@@ -45,7 +45,7 @@ def main():
 
         heading("4. Find the line")
         output = show(cards, "replay", "bisect", *bundles, status=1)
-        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:41 " in output, (
+        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:39 " in output, (
             "bisect must name the faulty line"
         )
         print("A purchase at 15:30 UTC has the next day's date on node 3, because local_date() reads UTC_OFFSET.")

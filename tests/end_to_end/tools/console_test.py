@@ -66,7 +66,7 @@ def see_divergence(browser):
     assert browser.texts(".sides .marked tr:first-child td") == ["20260107", "20260108"]
     assert browser.texts(".sides tbody:last-child mark") == ["98800", "99400"]
     browser.see("p", "Actors that differ: cards.Issuer/7")
-    browser.see(".sides .marked .source", "issuer.hpp:41")
+    browser.see(".sides .marked .source", "issuer.hpp:39")
     browser.see(".records .marked", "card: 59383")
 
 

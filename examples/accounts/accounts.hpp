@@ -47,6 +47,8 @@ struct Ledger {
   lockstep::Map<TopicPartition, std::uint64_t> fingerprints;
   lockstep::HeldStream<1U << 20U, Posted, Rejected> events;
 
+  using Metrics = lockstep::Metrics<lockstep::Sum<"accounts_open", &Ledger::balances>>;
+
   /// Changes a balance and publishes the posting in one atomic step.
   void on(const Post& m, lockstep::Context& cx) {
     if (!is_worker(cx.principal())) return cx.refuse<Refused>(Reason::NotWorker);

@@ -33,9 +33,6 @@ struct Branch {
   std::uint64_t refunded = 0;
   lockstep::Stream<256 << 10, Settled> settlements;
 
-  using Metrics = lockstep::Metrics<lockstep::Sum<"regions_accounts", &Branch::accounts>,
-                                    lockstep::Sum<"regions_unsettled_cents", &Branch::unsettled_cents>>;
-
   void on(const Deposit& m, lockstep::Context& cx) {
     const std::uint64_t balance = accounts[m.account()] += m.cents();
     if (balance > largest_balance) return cx.refuse<Refused>(Reason::TooRich);

@@ -8,6 +8,9 @@ namespace lockstep {
 void CascadeLimiter::count(std::uint32_t shard, const CascadeId& cascade, std::uint64_t bytes, PassReport& report) {
   if (runaways_.contains(cascade)) return;
 
+  // A low limit must not end a short chain of large messages.
+  bytes = std::min(bytes, limit_bytes_ / always_allowed_messages);
+
   std::uint64_t& sent = pass_bytes_[{cascade, shard}];
   sent += bytes;
   report.largest = std::max(report.largest, CascadeSize{sent, cascade});

@@ -46,6 +46,8 @@ class CascadeLimiter {
   [[nodiscard]] bool claim_report(const Envelope& message);
 
  private:
+  static constexpr std::uint64_t always_allowed_messages = 16;
+
   void measure(const PassReport& all, PassReport& next);
   void forget();
   [[nodiscard]] bool has_run_away(const CascadeId& cascade) const;

@@ -9,10 +9,10 @@ namespace catalog {
 /// Returns and publishes each item that it gets, unless its price is negative.
 struct ShelfActor {
   static constexpr auto name = "catalog.Shelf";
-  using Accepts = lockstep::Accepts<Item, old::Item, Shelf>;
+  using Accepts = lockstep::Accepts<lockstep::ForUsers<Item, old::Item, Shelf>>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<Item, Item, lockstep::Refusal<TooCheap>>,
                                     lockstep::ReplyTo<old::Item, void>, lockstep::ReplyTo<Shelf, old::Item>>;
-  using PublicStreams = lockstep::PublicStreams<"items">;
+  using PublicStreams = lockstep::PublicStreams<lockstep::for_users("items")>;
   using Keys = lockstep::StringKeys<16>;
 
   lockstep::Stream<4096, Item> items;

@@ -25,7 +25,7 @@ end_to_end = {
   'clients/redis': [kv],
   'clients/session_clients': [bank, typescript],
   'clients/session_crash': [bank, bank_client],
-  'clients/signed_tokens': [bank, echo, ledgers[0], ledgers[1]],
+  'clients/signed_tokens': [bank, echo, kv, ledgers[0], ledgers[1]],
   'clients/typed_python': [canvas, matching_engine],
   'clients/typescript_client': [bank, matching_engine, typescript],
   'clients/websocket': [bank, lockstep, typescript],

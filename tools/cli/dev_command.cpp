@@ -65,15 +65,18 @@ class DevCommand final : private DevObserver {
       page["relay"] = {{"pid", relay->process.pid()}, {"monitoring", monitoring}};
       text += fmt::format("relay          pid {}, http://{}/metrics\n", relay->process.pid(), monitoring);
     }
+    const std::optional<ExampleRequest> request = example_request(application_);
     std::string curl_options = first.nodes.size() > 1 ? "-L " : "";
     if (options_.sign_in) {
-      const std::string command =
+      const std::string as_user =
           fmt::format("{} dev token alice --data {}", shell_word(program_invocation_name), shell_word(cluster_.path()));
-      text += fmt::format("get a token    {}\n", command);
-      curl_options = fmt::format("{}-H \"Authorization: Bearer $({})\" ",
-                                 first.nodes.size() > 1 ? "--location-trusted " : "", command);
+      const std::string as_service = "cat " + shell_word(first.directory.path() + "/service.token");
+      text += fmt::format("get a token    {}\nfor a service  {}\n", as_user, as_service);
+      curl_options =
+          fmt::format("{}-H \"Authorization: Bearer $({})\" ", first.nodes.size() > 1 ? "--location-trusted " : "",
+                      request && request->admits_users ? as_user : as_service);
     }
-    if (const auto request = example_request(application_)) {
+    if (request) {
       const std::string curl = fmt::format("curl {}{} -d {}", curl_options,
                                            shell_word((DevCluster::uses_client_tls() ? "https://" : "") +
                                                       first.nodes.front().ports[http_port].address() + request->path),

@@ -86,7 +86,7 @@ std::optional<ExampleRequest> example_request(const Application& application) {
         if (type == nullptr || !handler.is_accepted() || actor.is_link() || (must_create && !handler.creates)) continue;
         return ExampleRequest{
             fmt::format("/v1/{}/{}/{}", http::escape_segment(actor.name), actor.keys.example(), type->name),
-            example_json(*type)};
+            example_json(*type), handler.access == Access::users};
       }
     }
   }

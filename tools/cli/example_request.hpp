@@ -13,6 +13,7 @@ namespace lockstep {
 struct ExampleRequest {
   std::string path;  ///< /v1/ACTOR/KEY/MESSAGE
   std::string body;  ///< A JSON object.
+  bool admits_users = false;
 };
 
 /// Chooses the first message with which a client can create an actor, or else any message that a client can send.

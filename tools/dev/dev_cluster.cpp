@@ -119,7 +119,10 @@ Result<ExitCode> DevCluster::run() {
   LOCKSTEP_TRY(open_directories());
   if (options_.sign_in) {
     const std::string settings = LOCKSTEP_TRY(prepare_dev_issuer(path_));
-    for (DevGroup& group : groups_) group.directory.require_tokens(settings);
+    for (DevGroup& group : groups_) {
+      group.directory.require_tokens(settings);
+      LOCKSTEP_TRY(group.directory.admit_service("service", /*principal=*/1));
+    }
   }
   const Result<ExitCode> code = supervise();
   if (is_ready_) observer_.on_stopping();
@@ -147,7 +150,7 @@ Result<void> DevCluster::open_directories() {
     DevGroup& group = groups_.emplace_back();
     group.name = name;
     LOCKSTEP_TRY(group.directory.open(path_ + "/" + name, options_.nodes));
-    LOCKSTEP_TRY(group.directory.admit_relay(options_.relay));
+    LOCKSTEP_TRY(group.directory.admit_service("link", options_.relay));
   }
   relay_ = DevProcess{"the relay", path_ + "/link"};
   relay_->ports.push_back(LOCKSTEP_TRY(reserve_dev_port(0)));

@@ -129,12 +129,13 @@ std::string DevDirectory::node_path(std::uint32_t node, const char* suffix) cons
   return fmt::format("{}/node{}{}", path_, node, suffix);
 }
 
-Result<void> DevDirectory::admit_relay(Principal relay) {
-  const std::string file = path_ + "/link.token";
+Result<void> DevDirectory::admit_service(const std::string& name, Principal principal) {
+  const std::string file = fmt::format("{}/{}.token", path_, name);
   if (std::error_code ignored; !std::filesystem::exists(file, ignored)) LOCKSTEP_TRY(write_dev_secret(file));
   const std::string token = LOCKSTEP_TRY(read_admin_token(file));
-  has_relay_ = true;
-  return write_text_file(path_ + "/credentials", fmt::format("{} {} relay\n", relay, token_id(token)), 0644);
+
+  credentials_ += fmt::format("{} {} {}\n", principal, token_id(token), name);
+  return write_text_file(path_ + "/credentials", credentials_, 0644);
 }
 
 Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& admins) const {
@@ -142,7 +143,7 @@ Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& a
       "# `dev` overwrites this file. Use LOCKSTEP_SECTION_KEY variables to change settings.\n"
       "admin.token_file = {}\nadmin.members = {}\nlog.actor_file = {}\n",
       json_text(path_ + "/operator.token"), json_text(admins), json_text(node_path(node, "-actors.log")));
-  if (has_relay_)
+  if (!credentials_.empty())
     text += fmt::format("clients.credentials = {}\nclients.allow_anonymous = {}\n", json_text(path_ + "/credentials"),
                         token_settings_.empty());
   text += token_settings_;

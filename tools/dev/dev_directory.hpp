@@ -53,8 +53,8 @@ class DevDirectory {
   /// Returns the node's data directory, followed by `suffix`.
   [[nodiscard]] std::string node_path(std::uint32_t node, const char* suffix = "") const;
 
-  /// Creates link.token if necessary, and makes later configurations accept that token as this principal.
-  [[nodiscard]] Result<void> admit_relay(Principal relay);
+  /// Creates NAME.token if necessary, and makes later configurations accept that token as this principal.
+  [[nodiscard]] Result<void> admit_service(const std::string& name, Principal principal);
   /// Makes later configurations reject anonymous clients, and adds these lines, which configure signed tokens.
   void require_tokens(const std::string& settings) { token_settings_ = settings; }
   /// Writes the node's configuration, which sets `bootstrap` only while the node has no data.
@@ -73,7 +73,7 @@ class DevDirectory {
   std::uint32_t nodes_ = 0;
   std::vector<ReservedPort> peers_;  ///< Empty for a standalone node.
   std::string token_;
-  bool has_relay_ = false;
+  std::string credentials_;  ///< The lines of the credentials file.
   std::string token_settings_;
 };
 

@@ -4,11 +4,12 @@
 import json
 import os
 import time
+from pathlib import Path
 
 import pytest
 
 from node import Node, Redis, run
-from programs import bank, echo, ledgers
+from programs import bank, echo, kv, ledgers
 from support import Dev, contents, fails, reload, run_json, serve, with_resp
 from token_connections import Native, connect_http, get, no_session, token_expired, unauthenticated, verifications
 from tokens import Issuer, base64url, first_user, require_signed_tokens
@@ -176,6 +177,13 @@ def test_dev_issues_tokens(work, monkeypatch):
         port = int(dev.nodes[0]["native"].split(":")[1])
         assert dev.curl()["type"] and Native(port, "").error == unauthenticated
         assert Native(port, run(bank, "dev", "token", "42").strip()).principal == first_user + 42
+        assert Native(port, Path(dev.ready["data"], "service.token").read_text().strip()).principal == 1
         issued = run_json(bank, "dev", "token", "alice", "--data", dev.ready["data"])
         assert Native(port, issued["token"]).principal == issued["principal"] < 2**53
+        dev.stop()
+
+
+def test_the_request_that_dev_suggests_works_if_only_services_may_send_it():
+    with Dev(kv, "--free-ports", "--sign-in") as dev:
+        assert "service.token" in dev.ready["curl"] and "forbidden" not in str(dev.curl())
         dev.stop()

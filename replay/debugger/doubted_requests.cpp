@@ -77,7 +77,7 @@ Result<DoubtedRequests> list_doubted(const DataDirectory& directory, const Histo
       doubted.first.push_back(std::move(request));
     }
   }
-  doubted.is_complete = after == range.equal_batch;
+  doubted.is_complete = after == range.equal_batch && range.equal_seq >= directory.first().seq;
   return doubted;
 }
 
@@ -112,16 +112,20 @@ void UnverifiedReplies::replied(std::uint64_t seq, const EffectHeader& reply) {
 Result<DoubtedRequests> UnverifiedReplies::list(std::uint64_t last_batch) const {
   const DataDirectory& directory = replayer_.directory();
   std::uint64_t equal_batch = std::max(replayer_.recorded().last_equal_batch(), replayer_.start().batch);
+  std::uint64_t equal_seq = UINT64_MAX;
   // The change that differs may be older than the snapshot, and even than the journal.
   if (const RebuildDifference* const difference = replayer_.execution().rebuild_difference()) {
     const auto change = directory.at_seq(difference->seq);
     const std::uint64_t before_change = change && change->batch != 0 ? change->batch - 1 : 0;
     equal_batch = std::min(equal_batch, std::max(before_change, directory.first().batch));
+    if (difference->seq != 0) equal_seq = difference->seq - 1;
   }
   const Position equal = LOCKSTEP_TRY(directory.after_batch(equal_batch));
+  equal_seq = std::min(equal_seq, equal.seq);
+
   RepliesBySeq replies;
   for (const Reply& reply : replies_) replies.emplace(reply.seq, reply.outcome);
-  return list_doubted(directory, {equal.batch, equal.seq, last_batch}, replies);
+  return list_doubted(directory, {equal.batch, equal_seq, last_batch}, replies);
 }
 
 }  // namespace lockstep

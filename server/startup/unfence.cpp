@@ -89,8 +89,10 @@ std::string try_save_bundle(const std::string& directory, std::uint64_t batch) {
 Result<void> confirm_break(HardStateFile& hard_state, HistoryBreak confirmed) {
   HardState next = hard_state.value();
   const HistoryBreak& earlier = next.confirmed_break;
-  if (earlier.exists() && next.snapshot_index <= earlier.last_batch && earlier.equal_batch < confirmed.equal_batch)
-    confirmed = {earlier.equal_batch, earlier.equal_seq, confirmed.last_batch};
+  if (earlier.exists() && next.snapshot_index <= earlier.last_batch) {
+    confirmed.equal_batch = std::min(confirmed.equal_batch, earlier.equal_batch);
+    confirmed.equal_seq = std::min(confirmed.equal_seq, earlier.equal_seq);
+  }
   next.confirmed_break = confirmed;
   next.last_build = {};  // Any build may compute the lost results.
   return hard_state.store(next);

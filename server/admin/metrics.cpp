@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <string_view>
+#include <tuple>
 #include <utility>
 
 #include "base/log.hpp"
@@ -284,7 +285,8 @@ void add_application_samples(const Application& application, Execution& executio
   }
 
   // Several types can share a name, and Prometheus needs the samples of each name together.
-  std::ranges::stable_sort(all.begin() + first, all.end(), {}, &Sample::name);
+  const auto name_and_labels = [](const Sample& sample) { return std::tie(sample.name, sample.labels); };
+  std::ranges::sort(all.begin() + first, all.end(), {}, name_and_labels);
 }
 
 void add_state_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {

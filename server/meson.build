@@ -20,6 +20,7 @@ server_sources = files(
   'host/memory_monitor.cpp',
   'host/resources.cpp',
   'node/bundle_saver.cpp',
+  'node/crash_restart.cpp',
   'node/node.cpp',
   'node/repair_node.cpp',
   'node/serving_node.cpp',

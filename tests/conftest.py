@@ -34,6 +34,8 @@ def pytest_configure():
         # See the fixture `idle_checkpoints`.
         LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0",
         LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000",
+        # Most tests of crashes look at each exit. crash_restart_test.py covers the default.
+        LOCKSTEP_NODE_RESTART_AFTER_CRASH="false",
         # A command gives up just before the harness does, so that a failure shows the command's own error.
         LOCKSTEP_TIMEOUT_MS=str(min(timeout_s - 10, 600) * 1000),
     )

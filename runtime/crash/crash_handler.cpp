@@ -102,6 +102,7 @@ constexpr unsigned report_timeout_s = 20;
 
 std::array<struct sigaction, NSIG> previous_actions;
 std::atomic<bool> has_crash_handler{false};  // Relaxed: it is set before the executor threads start.
+std::atomic<void (*)()> crash_restart{nullptr};
 
 constinit thread_local SignalStack* thread_signal_stack = nullptr;
 constinit thread_local volatile bool is_handling_signal = false;
@@ -155,10 +156,7 @@ void await_journal(const CrashFile& file, std::uint64_t batch) {
     context.backtrace.print_addresses();
   }
   flush_log();
-  const int fatal = is_timeout ? SIGABRT : context.signal;
-  std::signal(fatal, SIG_DFL);
-  raise(fatal);
-  std::abort();
+  end_after_crash(is_timeout ? SIGABRT : context.signal);
 }
 
 /// Records the cause and stack of a crash. A timeout or stack overflow may interrupt a library call, such as malloc(),
@@ -382,6 +380,19 @@ void install_crash_handler() {
   if (has_crash_handler.exchange(true, std::memory_order_relaxed)) return;
   std::at_quick_exit(on_quick_exit);
   previous_terminate = std::set_terminate(on_terminate);
+}
+
+void set_crash_restart(void (*restart)()) {
+  crash_restart.store(restart, std::memory_order_release);
+}
+
+void end_after_crash(int signal) {
+  const auto restart = crash_restart.load(std::memory_order_acquire);  // Pairs with set_crash_restart().
+  if (restart != nullptr) restart();
+
+  std::signal(signal, SIG_DFL);
+  raise(signal);
+  std::abort();
 }
 
 PreparedThread prepare_thread_for_crashes() {

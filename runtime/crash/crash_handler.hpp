@@ -70,6 +70,14 @@ void catch_faults();
 /// Calls catch_faults(), and enables the handling of all other crashes. Thread-safe.
 void install_crash_handler();
 
+/// Sets the function with which end_after_crash() starts the process again. It must be safe in a signal handler, and
+/// returns if it does nothing. Null removes it. Thread-safe.
+void set_crash_restart(void (*restart)());
+
+/// Ends a process that user code has damaged. Restarts it if it can, and otherwise raises `signal`. Safe in a signal
+/// handler.
+[[noreturn]] void end_after_crash(int signal);
+
 struct PreparedThread {
   std::int32_t id = 0;  ///< The kernel's ID.
   clockid_t cpu_clock = 0;

@@ -104,7 +104,7 @@ void Watchdog::end_if_deadlocked(Interval blocked) const {
       "ending the process to release the lock; fix the cause of that trap or timeout, or build the library without "
       "locks");
   flush_log();
-  std::abort();
+  end_after_crash(SIGABRT);
 }
 
 void Watchdog::watch() {

@@ -204,6 +204,8 @@ std::vector<Key> make_config_keys() {
              "I/O backend: auto, uring or epoll."),
       text("node", "on_crash", &NodeConfig::on_crash,
            "What to do about a message that keeps crashing every member: skip it, or halt until an operator decides."),
+      flag("node", "restart_after_crash", &NodeConfig::restart_after_crash,
+           "Start again at once if a handler crashes. Otherwise the process ends, and can leave a core dump."),
       integer("node", "shutdown_timeout_ms", &NodeConfig::shutdown_timeout_ms, 100, 600'000,
               "Time limit for a graceful shutdown."),
       integer("threads", "executors", &NodeConfig::executors, 0, 64,

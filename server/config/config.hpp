@@ -65,6 +65,7 @@ struct NodeConfig {
 
   std::string on_crash = "skip";  ///< "skip" or "halt".
   [[nodiscard]] bool skips_crashes() const { return on_crash == "skip"; }
+  bool restart_after_crash = true;
 
   std::uint32_t max_connections = 4096;
   std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.

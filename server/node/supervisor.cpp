@@ -47,6 +47,7 @@
 #include "server/config/config.hpp"
 #include "server/host/resources.hpp"
 #include "server/host/signals.hpp"
+#include "server/node/crash_restart.hpp"
 #include "server/startup/release_switch.hpp"
 #include "server/upgrade/process_handover.hpp"
 #include "server/upgrade/release_process.hpp"
@@ -321,12 +322,13 @@ class NodeSupervisor {
  public:
   /// `ready`, if given, is written once the node serves clients.
   NodeSupervisor(const Application& application, const ServeOptions& options, const StopSignals& signals,
-                 std::optional<ReadyFile> ready)
+                 std::optional<ReadyFile> ready, std::uint32_t earlier_crashes)
       : application_(application),
         options_(options),
         config_(options.config),
         signals_(signals),
-        ready_(std::move(ready)) {}
+        ready_(std::move(ready)),
+        crash_restart_(earlier_crashes) {}
 
   /// Opens and starts the node, and writes the --ready-file the first time that the node serves clients. A node that
   /// must first repair its journal serves no clients until it is restarted.
@@ -350,6 +352,7 @@ class NodeSupervisor {
   const StopSignals& signals_;
   std::optional<ReadyFile> ready_;  ///< Empty once the file has been written, or without --ready-file.
   SystemClock clock_;
+  CrashRestart crash_restart_;
   std::unique_ptr<Node> node_;
   Service service_;  // Destroyed before node_, which its threads use.
   bool stopped_at_start_ = false;
@@ -357,12 +360,15 @@ class NodeSupervisor {
 
 Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(service_.begin_recovery(config_));
+  config_.monitoring = service_.monitoring_address();
+  LOCKSTEP_TRY(crash_restart_.enable(config_));
   options_.suspend_console(false);
   const auto make_reactor = std::bind_front(io::make_reactor, config_.io);
   const StartProgress progress = options_.make_progress();
   const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
     progress(seq, last_seq);
     stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
+    if (stopped_at_start_) CrashRestart::disable();
     return !stopped_at_start_;
   };
   ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
@@ -377,6 +383,9 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   if (const std::uint64_t bytes = process_read_bytes(); bytes > earlier_bytes)
     log(LogLevel::info, "node", "the start has read {} KiB", (bytes - earlier_bytes) >> 10U);
   node_->start();
+  keep_addresses();
+  crash_restart_.forget_crashes();
+  LOCKSTEP_TRY(crash_restart_.enable(config_));
   LOCKSTEP_TRY(require_spare_memory());
   service_.attach(*node_);
   if (!serves_clients()) return {};
@@ -397,7 +406,6 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
-    keep_addresses();
     service_.detach();
     // A script may have seen the ready file, so the ports stay open.
     const Descriptor admin_listener = node_->copy_admin_listener();
@@ -412,6 +420,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     config_.admin_listener = -1;
     config_.old_segment_scan_bytes = scan_bytes;
   }
+  CrashRestart::disable();
   service_.notifier().stopping();
   return {};
 }
@@ -428,7 +437,6 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
 /// and passes the state to it. Otherwise restarts the node in this process. Its startup then replays the journal up to
 /// the upgrade, saves the old state and requests the new executable.
 Result<void> NodeSupervisor::switch_release() {
-  keep_addresses();
   options_.suspend_console(true);  // A pending web console request would delay the upgrade.
   service_.detach();
   PendingSwitch next;
@@ -443,18 +451,19 @@ Result<void> NodeSupervisor::switch_release() {
 }
 
 Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const ProcessHandover& handover) {
-  config_.monitoring = service_.monitoring_address();
   LOCKSTEP_TRY(handover.publish(config_));
   flush_log();
   return std::unexpected(executable.exec(own_arguments()));
 }
 
-/// Copies the bound addresses into the configuration, so that a node configured with port 0 keeps its ports on restart.
+/// Copies the bound ports into the configuration, so that a node configured with port 0 keeps its ports on restart.
 void NodeSupervisor::keep_addresses() {
+  const auto keep_port = [](std::string& address, const io::Endpoint& bound) {
+    if (bound.port != 0) address = io::Endpoint{parse_endpoint(address).value().host, bound.port}.text();
+  };
   const ClientEndpoints bound = node_->client_endpoints();
-  for (std::size_t port = 0; port != bound.size(); ++port)
-    if (bound[port].port != 0) config_.*client_ports[port].address = bound[port].text();
-  if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
+  for (std::size_t port = 0; port != bound.size(); ++port) keep_port(config_.*client_ports[port].address, bound[port]);
+  keep_port(config_.admin, node_->admin_endpoint());
 }
 
 Result<void> NodeSupervisor::stop() {
@@ -488,7 +497,7 @@ Result<void> serve_node(const Application& application, ServeOptions options) {
   install_crash_handler();
   std::optional<ReadyFile> ready_file;
   if (!options.ready_file.empty()) ready_file.emplace(LOCKSTEP_TRY(ReadyFile::open(options.ready_file)));
-  NodeSupervisor supervisor(application, options, signals, std::move(ready_file));
+  NodeSupervisor supervisor(application, options, signals, std::move(ready_file), inherited.crashes);
   auto done = supervisor.start(std::move(inherited));
   if (done) done = supervisor.serve(hangup);
   if (!done && supervisor.stopped_at_start()) {

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/upgrade/process_handover.hpp"
 
+#include <sys/prctl.h>
+
+#include <cerrno>
 #include <cstdlib>
 #include <nlohmann/json.hpp>
 
@@ -8,8 +11,6 @@
 
 namespace lockstep {
 namespace {
-
-constexpr const char* handover_variable = "LOCKSTEP_HANDOVER";
 
 void for_each_address(auto& config, const auto& visit) {
   for (const ClientPort& port : client_ports) visit(port.name, config.*port.address);
@@ -53,14 +54,19 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
 
 }  // namespace
 
-Result<void> ProcessHandover::publish(const NodeConfig& config) const {
-  nlohmann::json page{{"frozen_at_ns", frozen_at_ns}, {"clients", nlohmann::json::array()}};
+Result<Descriptor> ProcessHandover::write(const NodeConfig& config) const {
+  nlohmann::json page{{"frozen_at_ns", frozen_at_ns}, {"crashes", crashes}, {"clients", nlohmann::json::array()}};
   for_each_address(config, [&](const char* key, const std::string& address) { page[key] = address; });
   if (state) page["state"] = keep_across_exec(state->descriptor());
   for (const ClientSockets& sockets : clients) page["clients"].push_back(publish_sockets(sockets));
   const std::vector<std::uint8_t> bytes = nlohmann::json::to_cbor(page);
   Descriptor file = LOCKSTEP_TRY(create_memory_file("handover"));
   LOCKSTEP_TRY(write_memory_file(file.get(), std::as_bytes(std::span(bytes))));
+  return file;
+}
+
+Result<void> ProcessHandover::publish(const NodeConfig& config) const {
+  Descriptor file = LOCKSTEP_TRY(write(config));
   ::setenv(handover_variable, std::to_string(keep_across_exec(file.release())).c_str(), 1);
   return {};
 }
@@ -70,10 +76,11 @@ Result<ProcessHandover> ProcessHandover::receive(NodeConfig& config) {
   if (number == nullptr) return ProcessHandover{};
   const Descriptor file(std::atoi(number));
   ::unsetenv(handover_variable);
+  ::prctl(PR_SET_NAME, program_invocation_short_name);  // exec() has named the process after a link in /proc.
   const auto page = nlohmann::json::from_cbor(read_memory_file(file.get(), INT32_MAX), true, false);
   if (!page.is_object()) return fail(ErrorCode::usage, "the variable LOCKSTEP_HANDOVER is for internal use; unset it");
   for_each_address(config, [&](const char* key, std::string& address) { address = page.value(key, address); });
-  ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0})};
+  ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0}), .crashes = page.value("crashes", 0U)};
   if (page.contains("state")) handover.state = MemorySnapshot::adopt(inherit_descriptor(page.value("state", -1)));
   for (const auto& sockets : page.at("clients")) handover.clients.push_back(receive_sockets(sockets));
   return handover;

@@ -16,11 +16,16 @@
 
 namespace lockstep {
 
+inline constexpr const char* handover_variable = "LOCKSTEP_HANDOVER";
+
 struct ProcessHandover {
   std::optional<MemorySnapshot> state = {};
   std::int64_t frozen_at_ns = 0;            ///< Monotonic time at which this node, as leader, paused writes; else 0.
   std::vector<ClientSockets> clients = {};  ///< One entry for each client I/O thread.
+  std::uint32_t crashes = 0;                ///< Processes that have crashed since the node last finished starting.
 
+  /// Returns the in-memory file that holds this object and the addresses in `config`.
+  [[nodiscard]] Result<Descriptor> write(const NodeConfig& config) const;
   /// Call before exec(). Passes this object and the addresses in `config` to the next executable, through inherited
   /// file descriptors and the environment.
   [[nodiscard]] Result<void> publish(const NodeConfig& config) const;

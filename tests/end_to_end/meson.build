@@ -36,6 +36,7 @@ end_to_end = {
   'cluster/cascade': [vault],
   'cluster/certificates': [bank, lockstep, bank_client],
   'cluster/cluster': [bank, lockstep, bank_client],
+  'cluster/crash_restart': [poison, lockstep],
   'cluster/deploy': [bank, lockstep],
   'cluster/far_follower': [kv, lockstep],
   'cluster/force_reconfigure': [bank, lockstep, bank_client],

@@ -141,6 +141,7 @@ Result<void> DevDirectory::admit_service(const std::string& name, Principal prin
 Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& admins) const {
   std::string text = fmt::format(
       "# `dev` overwrites this file. Use LOCKSTEP_SECTION_KEY variables to change settings.\n"
+      "node.restart_after_crash = false  # `dev` shows the crash, and restarts the node.\n"
       "admin.token_file = {}\nadmin.members = {}\nlog.actor_file = {}\n",
       json_text(path_ + "/operator.token"), json_text(admins), json_text(node_path(node, "-actors.log")));
   if (!credentials_.empty())

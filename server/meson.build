@@ -21,6 +21,7 @@ server_sources = files(
   'host/resources.cpp',
   'node/bundle_saver.cpp',
   'node/crash_restart.cpp',
+  'node/credential_watcher.cpp',
   'node/node.cpp',
   'node/repair_node.cpp',
   'node/serving_node.cpp',
@@ -48,6 +49,7 @@ server_tests = files(
   'admin/admin_server_test.cpp',
   'config/config_test.cpp',
   'host/resources_test.cpp',
+  'node/credential_watcher_test.cpp',
   'upgrade/offline_upgrade_test.cpp',
   'upgrade/state_trial_test.cpp',
 )

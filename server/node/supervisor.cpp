@@ -48,6 +48,7 @@
 #include "server/host/resources.hpp"
 #include "server/host/signals.hpp"
 #include "server/node/crash_restart.hpp"
+#include "server/node/credential_watcher.hpp"
 #include "server/startup/release_switch.hpp"
 #include "server/upgrade/process_handover.hpp"
 #include "server/upgrade/release_process.hpp"
@@ -176,8 +177,8 @@ class Service {
   /// Reports the metrics and health of `node`, which must exist until detach() or the destructor is called.
   void attach(const Node& node);
   void detach();
-  /// Handles SIGHUP and logs the outcome.
-  void reload(Node& node);
+  /// Reloads the credentials, reopens the logs, and logs the outcome. Returns false if a file is invalid.
+  [[nodiscard]] bool reload(Node& node);
 
   [[nodiscard]] ServiceNotifier& notifier() { return notifier_; }
   /// Returns the bound monitoring address, or an empty string.
@@ -230,7 +231,7 @@ void Service::detach() {
   set_handlers(handlers_without_node("the node is stopping"));
 }
 
-void Service::reload(Node& node) {
+bool Service::reload(Node& node) {
   notifier_.reloading();
   reopen_log();
   bool is_complete = true;
@@ -241,6 +242,7 @@ void Service::reload(Node& node) {
   }
   if (is_complete) log(LogLevel::info, "node", "reloaded the credentials and reopened the logs");
   notifier_.ready(is_complete ? "running" : "running; the last reload failed");
+  return is_complete;
 }
 
 void Service::set_handlers(AdminHandlers handlers) {
@@ -345,6 +347,7 @@ class NodeSupervisor {
   [[nodiscard]] Result<void> switch_release();
   [[nodiscard]] Result<void> exec(const ReleaseExecutable& executable, const ProcessHandover& handover);
   void keep_addresses();
+  void reload();
 
   const Application& application_;
   const ServeOptions& options_;
@@ -353,6 +356,7 @@ class NodeSupervisor {
   std::optional<ReadyFile> ready_;  ///< Empty once the file has been written, or without --ready-file.
   SystemClock clock_;
   CrashRestart crash_restart_;
+  CredentialWatcher credentials_{config_};
   std::unique_ptr<Node> node_;
   Service service_;  // Destroyed before node_, which its threads use.
   bool stopped_at_start_ = false;
@@ -402,7 +406,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   };
   while (!signals_.wait(poll_interval_ms())) {
     if (node_->failed()) break;
-    if (hangup.wait(0)) service_.reload(*node_);
+    if (hangup.wait(0) || credentials_.is_reload_due(clock_.steady_ns())) reload();
     if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
@@ -423,6 +427,12 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   CrashRestart::disable();
   service_.notifier().stopping();
   return {};
+}
+
+void NodeSupervisor::reload() {
+  credentials_.begin_reload();
+  const bool has_succeeded = service_.reload(*node_);
+  credentials_.end_reload(has_succeeded, clock_.steady_ns());
 }
 
 /// Replaces this process with the installed executable of `release`. Returns if there is none or if it is this build.

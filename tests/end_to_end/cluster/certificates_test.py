@@ -47,6 +47,8 @@ def test_renewal_and_rejected_peers(work, new_cluster):
     authority.issue(f"{work}/member2", days=100)
     reload(cluster.nodes[1])
     assert certificate.read_text() in presented()
+    authority.issue(f"{work}/member2", days=200)
+    cluster.wait("the certificate is loaded without a signal", lambda: certificate.read_text() in presented())
 
     renewed = authority.issue(f"{work}/renewed", days=100)
     with ExactlyOnceClient(bank_client, cluster.ports, 6000) as client:

@@ -6,6 +6,8 @@ backup_sources = files(
   'chunk.cpp',
   'feed.cpp',
   'fetch.cpp',
+  'rclone_process.cpp',
+  'rclone_server.cpp',
   'restore.cpp',
   'shadow.cpp',
   'source.cpp',

@@ -11,10 +11,12 @@
 #include <atomic>
 #include <chrono>
 #include <filesystem>
-#include <fstream>
+#include <nlohmann/json.hpp>
 #include <sstream>
 #include <thread>
 
+#include "backup/rclone_process.hpp"
+#include "backup/rclone_server.hpp"
 #include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/json_text.hpp"
@@ -73,12 +75,6 @@ class DirectoryStore final : public BackupStore {
   }
 };
 
-std::string contents_of(const Descriptor& file) {
-  std::string text(static_cast<std::size_t>(std::max<off_t>(::lseek(file.get(), 0, SEEK_END), 0)), '\0');
-  text.resize(static_cast<std::size_t>(std::max<ssize_t>(::pread(file.get(), text.data(), text.size(), 0), 0)));
-  return text;
-}
-
 /// Returns the settings of rclone for the command `verb`. The user's own environment overrides all but the time zone.
 std::vector<std::string> rclone_variables(std::string_view verb) {
   std::vector<std::pair<const char*, const char*>> defaults{{"RCLONE_TIMEOUT", "20s"},
@@ -90,37 +86,24 @@ std::vector<std::string> rclone_variables(std::string_view verb) {
   for (const char* name : {"RCLONE_S3_NO_CHECK_BUCKET", "RCLONE_GCS_NO_CHECK_BUCKET",
                            "RCLONE_AZUREBLOB_NO_CHECK_CONTAINER", "RCLONE_OOS_NO_CHECK_BUCKET"})
     if (verb != "mkdir") defaults.emplace_back(name, "true");
+  // The name of an upload is new, so rclone need not look for an older file.
+  if (verb == "rcd") defaults.emplace_back("RCLONE_NO_CHECK_DEST", "true");
   std::vector<std::string> variables{"TZ=UTC"};
   for (const auto& [name, value] : defaults)
     if (std::getenv(name) == nullptr) variables.push_back(fmt::format("{}={}", name, value));
   return variables;
 }
 
-/// Returns how many bytes a process has read and written, including those of its sockets. See proc_pid_io(5).
-std::optional<std::uint64_t> transferred_bytes(pid_t pid) {
-  std::ifstream file(fmt::format("/proc/{}/io", pid));
-  std::string name;
-  std::uint64_t read = 0;
-  std::uint64_t written = 0;
-  return file >> name >> read >> name >> written ? std::optional(read + written) : std::nullopt;
-}
-
-/// Waits for a process. Returns nullopt if it stalls, which rclone's own timeouts do not detect for every remote.
+/// Waits for a process. Returns nullopt if it stalls.
 std::optional<ExitStatus> await_progress(ChildProcess& child) {
-  using namespace std::chrono;
-  constexpr seconds period{120};
-  constexpr std::uint64_t min_bytes = 64U << 10U;
-  std::uint64_t bytes_before = 0;
-  for (auto check_at = steady_clock::now() + period;; std::this_thread::sleep_for(milliseconds(5))) {
+  for (StallDetector stalls(child.pid()); !stalls.has_stalled();) {
     if (const auto status = child.poll()) return status;
-    if (steady_clock::now() < check_at) continue;
-    const auto bytes = transferred_bytes(child.pid());
-    if (bytes && *bytes < bytes_before + min_bytes) return std::nullopt;
-    bytes_before = bytes.value_or(0);
-    check_at = steady_clock::now() + period;
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
   }
+  return std::nullopt;
 }
 
+/// Uploads are frequent, so one process serves them all. Any other operation starts its own.
 class RcloneStore final : public BackupStore {
  public:
   explicit RcloneStore(std::string location) : BackupStore(std::move(location)) {}
@@ -138,11 +121,11 @@ class RcloneStore final : public BackupStore {
   Result<void> put(const File& file, int source) override {
     if (is_missing_.load(std::memory_order_relaxed)) static_cast<void>(rclone({"mkdir", "--", location()}));
     const bool renames = LOCKSTEP_TRY(can_rename());
-    const std::string path = path_of(file.name);
-    const std::string first_path = path + std::string(renames ? unfinished_suffix : "");
-    ::lseek(source, 0, SEEK_SET);
-    LOCKSTEP_TRY(rclone({"rcat", "--size", std::to_string(file.bytes), "--", first_path}, source));
-    if (renames) LOCKSTEP_TRY(rclone({"moveto", "--", first_path, path}));
+    const std::string first_name = file.name + std::string(renames ? unfinished_suffix : "");
+
+    const std::string open_files = fmt::format(":local,copy_links:/proc/{}/fd", ::getpid());
+    LOCKSTEP_TRY(transfer("operations/copyfile", open_files, std::to_string(source), first_name));
+    if (renames) LOCKSTEP_TRY(transfer("operations/movefile", location(), first_name, file.name));
     is_missing_.store(false, std::memory_order_relaxed);
     return {};
   }
@@ -161,40 +144,35 @@ class RcloneStore final : public BackupStore {
  private:
   enum class Renames { unknown, yes, no };
 
+  [[nodiscard]] std::unexpected<Error> with_location(const Error& error) const {
+    return fail(error.code, fmt::format("{}: {}", location(), error.message));
+  }
+
+  /// Copies or moves the file `name` of the remote `from` to this location.
+  Result<void> transfer(const char* command, const std::string& from, const std::string& name,
+                        const std::string& new_name) {
+    const auto done =
+        server_.call(command, {{"srcFs", from}, {"srcRemote", name}, {"dstFs", location()}, {"dstRemote", new_name}});
+    if (!done) return with_location(done.error());
+    return {};
+  }
+
   /// Returns the standard output.
   Result<std::string> rclone(std::vector<std::string> arguments, int input = ChildOptions::null_device) {
     constexpr int directory_not_found = 3;
     const std::string verb = arguments.front();
-    const Descriptor output(::memfd_create("rclone output", MFD_CLOEXEC));
-    const Descriptor errors(::memfd_create("rclone errors", MFD_CLOEXEC));
-    if (!output.is_open() || !errors.is_open()) return system_failure("create", "a memory file", errno);
-    arguments.insert(arguments.begin(), {"rclone", "--quiet"});
-    auto child = ChildProcess::start(
-        {.file = "rclone",
-         .arguments = std::move(arguments),
-         .variables = rclone_variables(verb),
-         .descriptors = {{STDIN_FILENO, input}, {STDOUT_FILENO, output.get()}, {STDERR_FILENO, errors.get()}},
-         .close_other_descriptors = true,
-         .own_process_group = true,
-         .reset_signals = true});
-    if (!child)
-      return fail(ErrorCode::unsupported,
-                  fmt::format("{} needs rclone: {}; install the package rclone, or write ./ before "
-                              "the name of a directory",
-                              location(), child.error().message));
+    arguments.insert(arguments.begin(), "--quiet");
+    auto process = RcloneProcess::start(std::move(arguments), rclone_variables(verb), input);
+    if (!process) return with_location(process.error());
 
-    const std::optional<ExitStatus> status = await_progress(*child);
+    const std::optional<ExitStatus> status = await_progress(process->child);
     if (!status) return fail(ErrorCode::io, fmt::format("{}: rclone {} has stalled", location(), verb));
-    if (status->shell_status() == 0) return contents_of(output);
+    if (status->shell_status() == 0) return process->output();
     if (verb == "lsf" && status->code == directory_not_found) {
       is_missing_.store(true, std::memory_order_relaxed);
       return "";
     }
-    std::string reason = contents_of(errors);
-    reason.erase(reason.find_last_not_of('\n') + 1);
-    reason.erase(0, reason.size() - std::min<std::size_t>(reason.size(), 600));
-    std::ranges::replace(reason, '\n', ' ');
-    return fail(ErrorCode::io, fmt::format("{}: rclone {} {}: {}", location(), verb, status->text(), reason));
+    return fail(ErrorCode::io, fmt::format("{}: rclone {} {}: {}", location(), verb, status->text(), process->last_errors()));
   }
 
   Result<void> rclone_on(const std::vector<std::string>& names, std::vector<std::string> arguments) {
@@ -218,6 +196,7 @@ class RcloneStore final : public BackupStore {
     return renames_.load(std::memory_order_relaxed) == Renames::yes;
   }
 
+  RcloneServer server_{rclone_variables("rcd")};
   // Relaxed: they publish no other data.
   std::atomic<Renames> renames_ = Renames::unknown;
   std::atomic<bool> is_missing_ = false;  // The last listing found no bucket or directory.

@@ -8,8 +8,11 @@ import hashlib
 import http.server
 import os
 import re
+import select
 import shutil
 import signal
+import socket
+import socketserver
 import threading
 import urllib.error
 import urllib.request
@@ -119,24 +122,62 @@ def test_kill_at_each_step_of_a_directory(call):
         check_restores_all(start_backup(node, "store/bank"), "data")
 
 
-@pytest.mark.parametrize("verb", ["rcat", "moveto", "delete"])
-def test_kill_at_each_step_of_a_remote(work, verb):
-    """A wrapper around rclone kills the process before and after the command. A killed upload stores only a part."""
-    Path("rclone").write_text(f"""#!/bin/sh
-        [ "$2" = {verb} ] || exec {shutil.which("rclone")} "$@"
-        if [ $WHEN = after ]; then {shutil.which("rclone")} "$@"; fi
-        if [ $WHEN$2 = beforercat ]; then head -c 100 | {shutil.which("rclone")} rcat "$6"; fi
-        kill -9 $PPID""")
-    os.chmod("rclone", 0o700)
+class KillingProxy(socketserver.ThreadingTCPServer):
+    """Stands before the remote "dav:", and kills `victim` at its first request with the HTTP method `method`. If `when`
+    is "before", the remote gets all of that request but its last byte. Otherwise it also answers."""
+
+    daemon_threads = True
+
+    def __init__(self, method, when):
+        super().__init__(("127.0.0.1", 0), None)
+        self.method, self.when, self.victim = method.encode(), when, None
+        self.remote_port = int(os.environ["RCLONE_CONFIG_DAV_URL"].rsplit(":", 1)[1])
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def finish_request(self, client, _address):
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.remote_port)) as server:
+            is_fatal = False
+            while data := (sender := select.select([client, server], [], [])[0][0]).recv(1 << 16):
+                is_fatal = is_fatal or (sender is client and data.startswith(self.method + b" "))
+                if is_fatal and self.when == "before":
+                    server.sendall(data[:-1])
+                if is_fatal and (self.when == "before" or sender is server):
+                    return self.victim.process.kill()
+                (server if sender is client else client).sendall(data)
+
+
+@pytest.mark.parametrize("method", ["PUT", "MOVE", "DELETE"])
+def test_kill_at_each_step_of_a_remote(method):
     with remote("store"), serve(bank, "data") as node:
         for when in "before", "after":
-            doomed = start_backup(
-                node, "dav:bank", "--keep-days", "1e-9", env={"WHEN": when, "PATH": f"{work}:{os.environ['PATH']}"}
-            )
-            doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
+            with KillingProxy(method, when) as proxy:
+                url = {"RCLONE_CONFIG_DAV_URL": f"http://127.0.0.1:{proxy.server_address[1]}"}
+                proxy.victim = doomed = start_backup(node, "dav:bank", "--keep-days", "1e-9", env=url)
+                doomed.wait(
+                    "the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node))
+                )
+                proxy.shutdown()
             assert doomed.process.returncode == -signal.SIGKILL
         load(node, 2000)
         check_restores_all(start_backup(node, "dav:bank"), "data")
+
+
+def test_uploads_share_one_rclone_until_it_dies(work):
+    Path("rclone").write_text(f'#!/bin/sh\necho $$ "$@" >>{work}/starts\nexec {shutil.which("rclone")} "$@"')
+    os.chmod("rclone", 0o700)
+
+    def starts():
+        return [line.split() for line in Path("starts").read_text().splitlines()]
+
+    with remote("store"), serve(bank, "data") as node:
+        backup = start_backup(node, "dav:bank", env={"PATH": f"{work}:{os.environ['PATH']}"})
+        backup.wait("twenty logs are stored", lambda: load(node, 10) and len(objects("log")) >= 20)
+        assert len(starts()) < 20
+        (server,) = [int(pid) for pid, verb, *_ in starts() if verb == "rcd"]
+
+        os.kill(server, signal.SIGKILL)
+        load(node, 10)
+        check_restores_all(backup, "data")
 
 
 def test_signal_during_the_first_listing(work):

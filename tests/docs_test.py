@@ -92,6 +92,18 @@ def test_alerts():
     assert sorted(explained) == sorted(re.findall(r"alert: (\w+)", read(ALERTS)))
 
 
+def test_each_alert_has_a_severity_a_summary_and_a_link():
+    """test_references_from_sources() follows the links."""
+    rules = read(ALERTS).split("- alert: ")[1:]
+    details = re.compile(r'{severity: (critical|warning|info)}\s+annotations:\s+summary: ".+"\s+runbook_url: docs/')
+    assert [rule for rule in rules if not details.search(rule)] == []
+
+    paging = [rule.split()[0] for rule in rules if "severity: critical" in rule]
+    marked = re.findall(r"`(Lockstep\w+)` \(pages\)", read(ROOT / "docs/guides/operations.md"))
+    assert sorted(paging) == sorted(marked)
+    assert len(paging) <= 10
+
+
 def test_log_messages():
     # The log messages are quoted in the first column of the two-column tables.
     check(

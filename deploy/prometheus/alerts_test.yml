@@ -23,9 +23,37 @@ tests:
       - {series: 'lockstep_certificate_expiry_timestamp_seconds', values: '1300000x120'}
       - {series: 'up{job="other"}', values: '0x120'}
     promql_expr_test:
-      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: &all_firing count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples: []
+  - name: an alert fires once the last pod has gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockstep", instance="1"}', values: '1x2 stale'}
+      - {series: 'up{job="lockstep", instance="2"}', values: '1x5 stale'}
+      - {series: 'lockstep_ready{instance="1"}', values: '1x2 stale'}
+      - {series: 'lockstep_ready{instance="2"}', values: '1x5 stale'}
+    promql_expr_test:
+      - expr: *all_firing
+        eval_time: 6m
+        exp_samples: []
+      - expr: *all_firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="LockstepUnavailable"}', value: 1}
+  - name: an installed release may wait for an hour
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_release_pending', values: '2x61'}
+    promql_expr_test:
+      # The remaining tests omit the series of a ready node, whose absence would always fire.
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing", alertname!="LockstepUnavailable"})
+        eval_time: 59m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="LockstepReleasePending"}', value: 1}
   - name: a short election raises no alert
     interval: 10s
     input_series:

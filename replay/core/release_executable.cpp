@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <filesystem>
 
@@ -62,6 +63,16 @@ Result<std::optional<ReleaseExecutable>> ReleaseExecutable::find(const std::stri
   ReleaseExecutable executable = LOCKSTEP_TRY(open(file, file));
   LOCKSTEP_TRY(require_trusted(directory, file, executable.file_.get()));
   return std::optional(std::move(executable));
+}
+
+std::uint32_t ReleaseExecutable::newest_in(const std::string& directory) {
+  std::uint32_t newest = 0;
+  for (const std::string& name : PosixDisk().list(directory).value_or(std::vector<std::string>())) {
+    const std::size_t dash = name.rfind('-');
+    if (dash == std::string::npos) continue;
+    newest = std::max(newest, parse_decimal<std::uint32_t>(name.substr(dash + 1)).value_or(0));
+  }
+  return newest;
 }
 
 Result<ReleaseExecutable> ReleaseExecutable::own() {

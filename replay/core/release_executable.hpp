@@ -20,6 +20,8 @@ class ReleaseExecutable {
   /// is "". Fails if there are several, or if all users can change the file or its directory.
   [[nodiscard]] static Result<std::optional<ReleaseExecutable>> find(const std::string& directory,
                                                                      std::uint32_t release);
+  /// Returns the highest N of the files NAME-N in `directory`. Returns 0 if there is none, or if it cannot be read.
+  [[nodiscard]] static std::uint32_t newest_in(const std::string& directory);
   /// Opens the executable of this process.
   [[nodiscard]] static Result<ReleaseExecutable> own();
 

@@ -63,6 +63,13 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
 }
 
 void add_rejection_samples(Perimeters perimeters, std::vector<Sample>& all) {
+  // The names of wire::WireError.
+  constexpr const char* reasons[] = {"", "malformed", "version", "unknown_type", "too_large", "verification_failed", "overload",
+      "unsupported", "trapped", "stopping", "halted", "window", "stale", "no_session", "reply_lost", "session_moved", "not_leader",
+      "incomplete", "invalid_key", "unauthenticated", "unknown_stream", "forbidden", "pending", "quarantined", "behind",
+      "wrong_cluster", "token_expired", "rate_limited"};
+  static_assert(std::size(reasons) == wire::wire_error_count);
+
   for (std::size_t i = 1; i < wire::wire_error_count; ++i) {  // Error codes start at 1.
     double sum = 0;
     for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
@@ -70,7 +77,7 @@ void add_rejection_samples(Perimeters perimeters, std::vector<Sample>& all) {
                    "lockstep_rejections_total",
                    "Requests rejected before they reached the journal, by reason.",
                    sum,
-                   {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
+                   {{"reason", reasons[i]}}});
   }
 }
 

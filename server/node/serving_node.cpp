@@ -16,6 +16,7 @@
 #include "base/text.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "protocols/http/json_payloads.hpp"
+#include "replay/core/release_executable.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_reporter.hpp"
@@ -152,7 +153,10 @@ class ServingNode final : public Node {
     }
     trap_log_.start();
     files_.emplace(env_, *state_);
-    snapshot_closer_.emplace("backup-source", std::chrono::seconds(10), [this] { backup_.release_snapshots(); });
+    housekeeper_.emplace("housekeeping", std::chrono::seconds(10), [this] {
+      backup_.release_snapshots();
+      find_pending_release();
+    });
     memory_thread_.emplace("memory", std::chrono::milliseconds(MemoryMonitor::poll_interval_ms),
                            [this] { poll_memory(); });
     if (state_->records_evidence()) start_bundle_saver();
@@ -193,6 +197,7 @@ class ServingNode final : public Node {
   void make_runners();
   void start_bundle_saver();
   void poll_memory();
+  void find_pending_release();
   bool has_overdue_work() const;
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
@@ -244,7 +249,8 @@ class ServingNode final : public Node {
                                 .snapshots = state_->snapshots()}};
   mutable DisputeReplay dispute_replay_{env_};
   std::optional<FileSaver> files_;                 // Set while the threads run.
-  std::optional<PeriodicThread> snapshot_closer_;  // Closing a deleted snapshot can block for long.
+  std::atomic<std::uint32_t> pending_release_ = 0;  // For the metrics. Relaxed: it publishes no other data.
+  std::optional<PeriodicThread> housekeeper_;  // For work that can block for long, such as closing a deleted snapshot.
   std::optional<PeriodicThread> memory_thread_;
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
@@ -301,6 +307,9 @@ AdminHandlers ServingNode::admin_handlers() const {
                         {}};
     std::vector<Sample> samples = client_access_samples(*access_, tokens_.get());
     if (expiry_s != 0) samples.push_back(expiry);
+    samples.push_back({Sample::Kind::gauge, "lockstep_release_pending",
+                       "The newest release that is installed but not active, or 0.",
+                       static_cast<double>(pending_release_.load(std::memory_order_relaxed)), {}});
     return others() + prometheus_text(samples);
   };
   return all;
@@ -451,6 +460,15 @@ void ServingNode::poll_memory() {
     state_->memory().poll(env_.clock.steady_ns());
   } catch (const std::bad_alloc&) {
     // A greedy handler has reached DataLimit. The crash must happen on that handler's thread, which records it.
+  }
+}
+
+void ServingNode::find_pending_release() {
+  if (config_.releases.empty()) return;
+  try {
+    const std::uint32_t newest = ReleaseExecutable::newest_in(config_.releases);
+    pending_release_.store(newest > state_->genesis().release ? newest : 0, std::memory_order_relaxed);
+  } catch (const std::bad_alloc&) {  // See poll_memory().
   }
 }
 

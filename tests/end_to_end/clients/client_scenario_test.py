@@ -164,7 +164,7 @@ def expire_tokens(scenario):
             expires_at = time.time() + short_lifetime_s
 
     def rejections():
-        return sum(count_rejections(node, "token has expired") for node in scenario.cluster.nodes)
+        return sum(count_rejections(node, "token_expired") for node in scenario.cluster.nodes)
 
     scenario.wait_for_progress(renew)
     time.sleep(max(expires_at - time.time(), 0))
@@ -212,7 +212,7 @@ def reuse_address(scenario):
     with serve(bank, f"{scenario.work}/other", settings=settings, listen=cluster.address(removed)) as other:
         cluster.kill(leader)
         goal = 10 * len(scenario.drivers)
-        cluster.wait("the clients try the other cluster", lambda: count_rejections(other, "first reached") >= goal)
+        cluster.wait("the clients try the other cluster", lambda: count_rejections(other, "wrong_cluster") >= goal)
         cluster.start(leader)
         scenario.wait_for_progress()
         for counter in "requests", "queries", "session_records", "stream_events_sent":

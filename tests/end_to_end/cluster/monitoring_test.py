@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the latency histograms, the metrics of each actor type and handler, and the warnings about them."""
 
+import os
 import re
+import shutil
+from pathlib import Path
 
 from node import Redis, run
 from poison_node import poison_total
@@ -92,3 +95,19 @@ def test_a_stall_names_the_running_handler(work):
         Redis(node.port("resp")).send(Redis.encode("FAULT", "request", "sleep"))
         node.wait_log("the executors have stalled in invocation")
         assert "(request poison.Fault to faulty, seq" in node.get("/readyz", 503)
+
+
+def test_installed_release_is_pending():
+    os.mkdir("releases")
+    shutil.copy(poison, "releases/poison-1")
+    with serve(poison, "data", "--releases", "releases") as node:
+        assert node.metrics()["lockstep_release_pending"] == 0
+        Path("releases/poison-2").touch()
+        node.wait("release 2 is pending", lambda: node.metrics()["lockstep_release_pending"] == 2)
+
+
+def test_label_values_are_identifiers():
+    with serve(poison, "data") as node:
+        values = re.findall(r'\w="([^"]*)"', node.get("/metrics"))
+    assert "rate_limited" in values
+    assert [value for value in values if not re.fullmatch(r"[\w.+-]{1,64}", value)] == []

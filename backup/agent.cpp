@@ -509,7 +509,7 @@ void BackupAgent::begin_gap() {
   if (newest->snapshot_batch < next) {
     tail_.fetches.note(
         fail(ErrorCode::incomplete,
-             fmt::format("no member has batch {} or a later snapshot; run `lockstep snapshot take`", next)),
+             fmt::format("no member has batch {} or a later snapshot; run `lockstep cluster snapshot`", next)),
         now_ns_);
     return end_round();
   }

@@ -285,7 +285,7 @@ Result<bool> Backup::read_each(std::span<const BackupObject> objects,
         if (find() != objects_.end()) find()->damage = done.error().message;
         return false;
       }
-      // `backup run` removes the logs that it has merged.
+      // `backup` removes the logs that it has merged.
       LOCKSTEP_TRY(refresh());
       const auto is_listed = [&](const std::string& each) {
         return std::ranges::count(objects_, each, &BackupObject::name);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 /// A chunk is a run of committed batches with all that a replay of them needs, except the earlier state. Members send
-/// chunks to `backup run`, which stores them unchanged. Layout, with byte offsets:
+/// chunks to `backup`, which stores them unchanged. Layout, with byte offsets:
 ///
 ///      0       8         12      16        24           40       80      120    128
 ///     +-------+---------+-------+---------+------------+--------+-------+------+-----------+---------+-----------+--

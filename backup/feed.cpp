@@ -19,7 +19,7 @@ namespace {
 
 std::unexpected<Error> lacks_snapshot(std::uint64_t min_batch) {
   return fail(ErrorCode::incomplete,
-              fmt::format("there is no snapshot of batch {} or later; wait for one, or run `lockstep snapshot take`",
+              fmt::format("there is no snapshot of batch {} or later; wait for one, or run `lockstep cluster snapshot`",
                           std::max<std::uint64_t>(min_batch, 1)));
 }
 

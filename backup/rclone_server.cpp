@@ -128,9 +128,9 @@ Result<std::string> RcloneServer::Process::exchange(const std::string& request) 
 }
 
 Result<void> RcloneServer::Process::call(const std::string& command, const std::string& body) const {
-  const std::string request =
-      fmt::format("POST /{} HTTP/1.0\r\nAuthorization: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{}",
-                  command, basic_credentials(password_), body.size(), body);
+  const std::string request = fmt::format(
+      "POST /{} HTTP/1.0\r\nAuthorization: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{}",
+      command, basic_credentials(password_), body.size(), body);
   const Result<std::string> response = exchange(request);
 
   // Another program may have taken the port of an ended process, and its answer would mean nothing.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// One `rclone rcd` process, which takes commands over HTTP (https://rclone.org/rc/). Starting rclone costs far more CPU
-/// time than storing a small object. The process listens on loopback, and requires a random password.
+/// One `rclone rcd` process, which takes commands over HTTP (https://rclone.org/rc/). Starting rclone costs far more
+/// CPU time than storing a small object. The process listens on loopback, and requires a random password.
 ///
 /// The first call starts the process. A failed call ends it, so that the next one reads rclone's configuration again.
 /// Blocking; thread-safe.

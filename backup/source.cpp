@@ -45,7 +45,7 @@ Result<std::string> BackupSource::answer(std::string_view path, std::map<std::st
   if (path == "/backup/log" && number("from") > 0U) return read_log(*number("from"), number("to").value_or(UINT64_MAX));
   if (path == "/backup/snapshot" && number("batch") && number("offset"))
     return read_snapshot(*number("batch"), *number("offset"));
-  return fail(ErrorCode::usage, "use `lockstep backup run` to read these endpoints");
+  return fail(ErrorCode::usage, "use `lockstep backup` to read these endpoints");
 }
 
 /// Records a backup's progress, and tells the node which batches to keep. A backup that has been silent for an

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
-/// The endpoints from which `backup run` copies a node's history. They read the data directory on the admin server's
+/// The endpoints from which `backup` copies a node's history. They read the data directory on the admin server's
 /// threads, so a commit never waits for them. Thread-safe.
 ///
 ///     GET /backup?client=ID&stored=BATCH&time=NS&restorable=0|1    reports a backup's progress; returns a BackupOffer

@@ -172,7 +172,8 @@ class RcloneStore final : public BackupStore {
       is_missing_.store(true, std::memory_order_relaxed);
       return "";
     }
-    return fail(ErrorCode::io, fmt::format("{}: rclone {} {}: {}", location(), verb, status->text(), process->last_errors()));
+    return fail(ErrorCode::io,
+                fmt::format("{}: rclone {} {}: {}", location(), verb, status->text(), process->last_errors()));
   }
 
   Result<void> rclone_on(const std::vector<std::string>& names, std::vector<std::string> arguments) {

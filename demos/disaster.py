@@ -23,13 +23,13 @@ def lose_all_disks(bank, work, location):
     """Returns the most complete of the lost data directories. Only the final comparison reads it."""
     heading("1. Run three members and a backup under load")
     with Cluster(bank, work, cluster_settings, tool=bank) as cluster:
-        print(f"$ bank backup run --admin {','.join(cluster.admins())} --to {location} &")
-        bench = cluster.nodes[cluster.leader()].client_command("bench", "--rate", "20000", "--requests", "100000000")
+        print(f"$ bank backup {location} --admin {','.join(cluster.admins())} &")
+        bench = cluster.nodes[cluster.leader()].client_command("bench", "--rate", "20000", "--count", "100000000")
         with BackupRun(bank, cluster.admins(), location) as backup, Process(*bench) as load:
             backup.wait_for_seq(40_000)
-            run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
+            run(bank, "cluster", "snapshot", cluster.admin(cluster.leader()))
             backup.wait_for_seq(100_000)
-            show(bank, "backup", "status", location)
+            show(bank, "info", location)
             time.sleep(0.3)  # Do not strike just after an upload.
 
             heading("2. Kill all members and the backup process at once, and remove the disks")
@@ -47,13 +47,13 @@ def drill(bank, work, location):
     lost = lose_all_disks(bank, work, location)
 
     heading("3. Verify the backup, and restore it")
-    show(bank, "backup", "verify", location)
+    show(bank, "verify", location)
     os.mkdir(f"{work}/new")
     with Cluster(bank, f"{work}/new", cluster_settings, tool=bank, start=False) as cluster:
         show(bank, "restore", location, "--data", cluster.data(0))
 
         heading("4. Copy the directory to each member, and start them with the new cluster ID as their name")
-        start_restored_cluster(cluster, run_json(bank, "journal", "info", cluster.data(0))["cluster"])
+        start_restored_cluster(cluster, run_json(bank, "info", cluster.data(0))["cluster"])
         show(bank, "cluster", "status", "--admin", ",".join(cluster.admins()))
         show(
             bank,
@@ -64,12 +64,12 @@ def drill(bank, work, location):
             "--connect",
             cluster.address(cluster.leader()),
         )
-        run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
+        run(bank, "cluster", "snapshot", cluster.admin(cluster.leader()))
         cluster.wait_converged()
         cluster.stop_and_verify()
 
     heading("5. Compare the restored state with the original")
-    restored, original = run_json(bank, "backup", "status", location)["end"], end_of(bank, lost)
+    restored, original = run_json(bank, "info", location)["end"], end_of(bank, lost)
     positions = ("--data", cluster.data(0), "--at", "start"), ("--data", lost, "--at", restored["time"])
     for position in positions:
         show(bank, "state", "sql", *position, "select count(*), sum(value) from Branch_accounts")

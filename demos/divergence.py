@@ -41,7 +41,7 @@ def main():
         load(cluster.nodes[cluster.leader()], 1000)
 
         heading("3. Find the actor")
-        assert "cards.Issuer/" in show(cards, "hash", "compare", "data1", "data3", status=1)
+        assert "cards.Issuer/" in show(cards, "cluster", "compare", "data1", "data3", status=1)
 
         heading("4. Find the line")
         output = show(cards, "replay", "bisect", *bundles, status=1)
@@ -55,7 +55,7 @@ def main():
         show(cards, "upgrade", "2", "--max-pause", "60", "--admin", *cluster.admins())
 
         heading("6. Give node 3 the state that the clients saw")
-        show(cards, "cluster", "unfence", "--admin", *cluster.admins())
+        show(cards, "recover", "unfence", "--admin", *cluster.admins())
         send_event(cluster.nodes[cluster.leader()], "afternoon")
         cluster.wait_healthy()
         show(cards, "cluster", "status", "--admin", *cluster.admins())

@@ -27,7 +27,7 @@ def main():
         os.chdir(work)
         os.environ["BUG"] = "cancel_race"
         heading("1. Search a broker that has a planted bug")
-        found = show("explore", "--seed", "1", status=1)
+        found = show("dev", "explore", "--seed", "1", status=1)
         invocation, actor = re.search(r"after invocation (\S+) .* of (broker.Trader/\d+) does not hold", found).groups()
 
         heading("2. See what happened to the trader's credit")
@@ -41,7 +41,7 @@ def main():
 
         heading("4. Search the fixed broker")
         del os.environ["BUG"]
-        show("explore", "--seed", "1", "--runs", "500")
+        show("dev", "explore", "--seed", "1", "--runs", "500")
     heading("Success: a Cancel that arrives during the risk check returns the credit, and failed() returns it again.")
     print("See docs/guides/exploring.md, and the source in tests/explore/broker.cpp.")
 

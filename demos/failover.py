@@ -66,7 +66,7 @@ def kill_leader(bank):
 def measure(bank, requests):
     heading(f"3. Send {requests:,} deposits, withdrawals and cross-shard transfers")
     bank.wait_caught_up()
-    bench = ["bench", "--connect", bank.addresses("listen")[0], "--requests"]
+    bench = ["bench", "--connect", bank.addresses("listen")[0], "--count"]
     print("Throughput at full speed:")
     bank.show(*bench, str(requests * 9 // 10))
     print("\nLatency at a fixed rate, measured from each request's scheduled send time:")
@@ -78,17 +78,17 @@ def compare(bank, killed):
     print("Each node independently hashes its state (root), its outputs (effects) and its journal (chain).")
     print("A snapshot makes all nodes record these hashes at the end of the journal.")
     bank.wait_caught_up()
-    bank.show("snapshot", "take", bank.addresses("admin")[killed - 1])
+    bank.show("cluster", "snapshot", bank.addresses("admin")[killed - 1])
     bank.wait_caught_up()
-    bank.show("hash", "compare", *bank.addresses("admin"))
+    bank.show("cluster", "compare", *bank.addresses("admin"))
 
 
 def replay(bank, killed):
     heading("5. Replay the journal of the node that was killed")
-    bank.show("journal", "info", f"node{killed}")
+    bank.show("info", f"node{killed}")
     print(f"\nThe hashes must not depend on the number of executor threads. This machine has {os.cpu_count()} cores.")
     for executors in ("1", "2", "4"):
-        bank.show("replay", "verify", "--data", f"node{killed}", "--executors", executors)
+        bank.show("verify", "--replay", "--data", f"node{killed}", "--executors", executors)
 
 
 def request_count(text):

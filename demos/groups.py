@@ -131,7 +131,7 @@ def drill(program):
 
     heading("4. Replay each group alone, and trace one transfer through both journals")
     for name in names:
-        show(program, "replay", "verify", "--data", f"bank/{name}/node1")
+        show(program, "verify", "--replay", "--data", f"bank/{name}/node1")
     seq = records(program, "bank/us/node1", "Transfer")[lone - 1]["seq"]
     show(program, "replay", "trace", str(seq), "--data", "bank/us/node1", "--group", "eu=bank/eu/node1")
 

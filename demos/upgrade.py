@@ -64,7 +64,7 @@ def main():
         heading("5. Compare the nodes, and verify the whole journal")
         cluster.wait_converged()
         cluster.stop()
-        show(cluster.tool, "hash", "compare", *map(cluster.data, range(3)))
+        show(cluster.tool, "cluster", "compare", *map(cluster.data, range(3)))
         show(*cluster.verify_command(0))
     heading("Success: two upgrades under load, and no request was lost or executed twice.")
     print("See docs/guides/upgrades.md to upgrade your own application.")

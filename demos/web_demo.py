@@ -132,9 +132,9 @@ class WebHandler(BaseHTTPRequestHandler):
 def compare(cluster):
     heading("3. Compare the members")
     cluster.wait_caught_up()
-    cluster.show("snapshot", "take", cluster.addresses("admin")[0])
+    cluster.show("cluster", "snapshot", cluster.addresses("admin")[0])
     cluster.wait_caught_up()
-    cluster.show("hash", "compare", *cluster.addresses("admin"))
+    cluster.show("cluster", "compare", *cluster.addresses("admin"))
 
 
 @contextlib.contextmanager

@@ -36,6 +36,8 @@ def pytest_configure():
         LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000",
         # Most tests of crashes look at each exit. crash_restart_test.py covers the default.
         LOCKSTEP_NODE_RESTART_AFTER_CRASH="false",
+        # Without this, a command could find the `dev` cluster of another test.
+        LOCKSTEP_ADMIN="",
         # A command gives up just before the harness does, so that a failure shows the command's own error.
         LOCKSTEP_TIMEOUT_MS=str(min(timeout_s - 10, 600) * 1000),
     )

@@ -56,7 +56,7 @@ class Target:
 
     def start_client(self, seconds):
         members = ",".join(map(self.cluster.address, range(3)))
-        load = f"--connections 1 --depth 1024 --rate {requests_per_second} --requests {requests_per_second * seconds}"
+        load = f"--connections 1 --depth 1024 --rate {requests_per_second} --count {requests_per_second * seconds}"
         command = self.cluster.program, "bench", "--connect", members, "--tls", "--json", *load.split()
         return Process(*command, env=self._client_environment)
 

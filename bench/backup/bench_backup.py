@@ -44,7 +44,7 @@ def follow(run, work):
             sample = native_load(bank, cluster.address(leader), requests, *options)
             if backup:
                 with backup:
-                    lag_s = run_json(bank, "backup", "status", location)["age_seconds"]
+                    lag_s = run_json(bank, "info", location)["age_seconds"]
                     backup.wait_for_seq(end_of(bank, cluster.data(leader))["seq"])
                     backup.stop()
             cost = Cost(sample.rate, (cpu_ns(cluster.nodes) - before) / requests, 1000 * lag_s)
@@ -56,7 +56,7 @@ def follow(run, work):
     plain, backed_up = run.alternate(
         [lambda: measure(False, *half), lambda: measure(True, *half)], key=lambda cost: cost.cpu_ns
     )
-    status = run_json(bank, "backup", "status", location)
+    status = run_json(bank, "info", location)
     run.compare("rate with a backup", "/s", backed_up.rate, "half the peak", peak / 2, at_least=0.98)
     run.compare("lag when the load ends", " ms", backed_up.lag_ms, "limit", 2000, at_most=1)
     run.compare("members' CPU per request", " ns", backed_up.cpu_ns, "without a backup", plain.cpu_ns, at_most=1.1)
@@ -68,7 +68,7 @@ def fill_ledger(run, work, mib):
     program = f"{run.options.build}/bench/backup/first_release"
     server = node.Node(program, f"{work}/data")
     load(server, 16 * mib, "--connections", "1", "--depth", "4")
-    node.run(program, "snapshot", "take", server.addresses["admin"], "--timeout-ms", "3600000")
+    node.run(program, "cluster", "snapshot", server.addresses["admin"], "--timeout-ms", "3600000")
     return program, server
 
 

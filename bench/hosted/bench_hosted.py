@@ -52,7 +52,7 @@ class Venue:
             fatal(f"{message} got an unexpected reply: {body}")
 
     def load(self, requests, *variables):
-        command = self.server.client_command("bench", "--requests", str(requests), "--connections", "1")
+        command = self.server.client_command("bench", "--count", str(requests), "--connections", "1")
         node.run("env", f"FIRST_ID={next(self.ids)}", *variables, *command, "--depth", "512")
         self.connect()
 

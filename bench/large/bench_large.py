@@ -80,7 +80,9 @@ class Tatp:
     def take_snapshot(self, server):
         """Returns the size of the file."""
         progress("taking a snapshot")
-        return os.path.getsize(node.run(self.program, "snapshot", "take", "--admin", server.addresses["admin"]).strip())
+        return os.path.getsize(
+            node.run(self.program, "cluster", "snapshot", "--admin", server.addresses["admin"]).strip()
+        )
 
     def client(self, server, command, **options):
         options |= {"port": server.port("listen"), "subscribers": self.subscribers}
@@ -157,7 +159,7 @@ def restart(run, work):
     tatp = Tatp(run)
 
     def segment_bytes():
-        segments = run_json(tatp.program, "journal", "info", f"{work}/data")["segments"]
+        segments = run_json(tatp.program, "info", f"{work}/data")["segments"]
         return collections.Counter({each["file"]: each["used_bytes"] for each in segments})
 
     def measure():
@@ -223,7 +225,7 @@ def load_fleet(program, data, devices, period_s):
         fields = {"first": 0, "count": devices, "period_ms": round(1000 * period_s)}
         send_request(server, "fleet.Installer/0", "fleet.Install", fields)
         server.wait("the devices exist", lambda: server.metrics()['lockstep_actors{type="fleet.Device"}'] == devices)
-        snapshot = node.run(program, "snapshot", "take", "--admin", server.addresses["admin"]).strip()
+        snapshot = node.run(program, "cluster", "snapshot", "--admin", server.addresses["admin"]).strip()
         time.sleep(FIRED_SHARE * period_s)
         send_request(server, "fleet.Device/7", "fleet.Report", {"value": 42})
         return server.metrics()["lockstep_state_bytes"], snapshot

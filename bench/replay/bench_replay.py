@@ -55,10 +55,10 @@ def measure(series, program, cases, rounds):
 
 def command_cases(data, messages):
     commands = [
-        Case("replay verify", ["replay", "verify"]),
+        Case("verify", ["verify", "--replay"]),
         Case("replay blame of one account", ["replay", "blame", "bank.Branch/0.accounts[0]"], goal=1.5),
         Case("state show, from the nearest snapshot", ["state", "show", "--at", str(messages)]),
-        *(Case(f"replay verify --jobs {jobs}", ["replay", "verify", "--jobs", str(jobs)]) for jobs in (1, 2, 4)),
+        *(Case(f"verify --jobs {jobs}", ["verify", "--replay", "--jobs", str(jobs)]) for jobs in (1, 2, 4)),
     ]
     return [case._replace(arguments=[*case.arguments, "--data", data]) for case in commands]
 
@@ -73,7 +73,7 @@ def commands(options, work):
         with node.Node(bank, data, "--config", config, "--durability", "write") as server:
             for _ in range(new_parts):
                 if messages != 0:
-                    node.run(bank, "snapshot", "take", server.addresses["admin"])
+                    node.run(bank, "cluster", "snapshot", server.addresses["admin"])
                 messages += load(server, options.messages // parts)["replied"]
             server.stop()
         rows += measure(f"bank, {messages:,} messages", bank, command_cases(data, messages), options.rounds)
@@ -85,12 +85,10 @@ def history(options, work):
     with node.Node(bank, data) as server:
         load(server, options.history_messages)
         server.stop()
-    positions = run_json(bank, "journal", "info", "--quick", data)["positions"]
+    positions = run_json(bank, "info", "--quick", data)["positions"]
     first, last = positions["first"]["seq"], positions["last"]["seq"]
     series = f"bank, seq {first:,} to {last:,}, {len(positions['snapshots'])} snapshots"
-    rows = measure(
-        series, bank, [Case("replay verify --jobs 1", ["replay", "verify", "--jobs", "1", "--data", data])], 1
-    )
+    rows = measure(series, bank, [Case("verify --jobs 1", ["verify", "--replay", "--jobs", "1", "--data", data])], 1)
 
     def show(seq):
         return sample(bank, Case("", ["state", "show", "bank.Branch/3", "--at", str(seq), "--data", data]))
@@ -118,9 +116,9 @@ def bisect(options, work):
     cards = f"{options.build}/tests/programs/cards/cards"
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
-    print("\n" + node.run(cards, "journal", "info", good), end="")
+    print("\n" + node.run(cards, "info", good), end="")
     cases = [
-        Case("replay verify of one bundle", ["replay", "verify", "--data", good]),
+        Case("verify of one bundle", ["verify", "--replay", "--data", good]),
         Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3),
     ]
     return measure(f"cards, diverged after {options.messages:,} messages", cards, cases, options.rounds)

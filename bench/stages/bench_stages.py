@@ -44,6 +44,7 @@ def cpu_times_ns(pid):
 
 
 def send_requests(cluster, leader, requests):
+    # A baseline of version 0.5 knows only the old name of --count.
     load = "--connections", "16", "--depth", "256", "--warmup", "0", "--requests", str(requests)
     result = json.loads(run(cluster.program, "bench", "--connect", cluster.address(leader), *load, "--json"))
     if result["replied"] != requests:

@@ -113,6 +113,7 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
 def native_load(program, address, requests, *arguments):
     """Runs `program bench`, which fails unless every request gets a reply."""
     with tempfile.NamedTemporaryFile() as hgrm:
+        # A baseline of version 0.5 knows only the old name of --count.
         command = [program, "bench", "--connect", address, "--requests", str(requests)]
         report = run_load([*command, "--json", "--hgrm", hgrm.name, *map(str, arguments)])
         return load_sample(json.loads(report), hgrm.name, hgrm_units_per_us=1000)

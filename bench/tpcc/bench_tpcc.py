@@ -64,7 +64,7 @@ def snapshot(run, work):
 
             def take_snapshots():
                 while not is_over.is_set():
-                    node.run(tpcc, "snapshot", "take", "--admin", server.addresses["admin"])
+                    node.run(tpcc, "cluster", "snapshot", "--admin", server.addresses["admin"])
 
             operator = threading.Thread(target=take_snapshots)
             operator.start()

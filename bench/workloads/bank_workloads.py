@@ -148,7 +148,7 @@ def replay(run, work):
 
     def rate(bank, data):
         started = time.monotonic()
-        run_load([bank, "replay", "verify", "--data", data])
+        run_load([bank, "replay", "verify", "--data", data])  # A baseline of version 0.5 knows only this name.
         return requests / (time.monotonic() - started)
 
     cases = []

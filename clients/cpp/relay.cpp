@@ -196,11 +196,12 @@ void Relay::on_refusal(Direction& direction, const link::Refused& refusal, clien
     direction.suspects_divergence = true;
     direction.continue_with(Step::read_receipt, now);
   } else {
-    direction.restart(LinkFault::diverged,
-                      fmt::format("{} and {} disagree about the calls between them; check the names and addresses of "
-                                  "the groups, or, if one was restored alone, run `lockstep link` with --resume",
-                                  status.from, status.to),
-                      now);
+    direction.restart(
+        LinkFault::diverged,
+        fmt::format("{} and {} disagree about the calls between them; check the names and addresses of "
+                    "the groups, or, if one was restored alone, run `lockstep cluster link` with --resume",
+                    status.from, status.to),
+        now);
     if (direction.source_state == link::State::Running) direction.continue_with(Step::report, now);
   }
 }

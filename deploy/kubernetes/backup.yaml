@@ -39,14 +39,13 @@ spec:
           command:
             - lockstep
             - backup
-            - run
-            - --to=store:bucket/bank
+            - store:bucket/bank
             - --keep-days=30
             - --admin=https://bank-1.bank.$(NAMESPACE).svc:9001
             - --admin=https://bank-2.bank.$(NAMESPACE).svc:9001
             - --admin=https://bank-3.bank.$(NAMESPACE).svc:9001
             - --token-file=/etc/backup/backup.token
-            - --ca-file=/etc/backup/ca.crt
+            - --tls-ca=/etc/backup/ca.crt
           env:
             - name: NAMESPACE
               valueFrom:

@@ -5,7 +5,7 @@ kind: ConfigMap
 metadata:
   name: bank
 data:
-  # A member reads this file when it starts. `app serve --dump-config` describes the keys.
+  # A member reads this file when it starts. `app serve --dump-config --all` describes the keys.
   node.toml: |
     [node]
     listen = "0.0.0.0:7070"
@@ -142,7 +142,8 @@ spec:
                 https://bank-1.bank.$(NAMESPACE).svc:9001
                 https://bank-2.bank.$(NAMESPACE).svc:9001
                 https://bank-3.bank.$(NAMESPACE).svc:9001
-            # `kubectl exec` passes this variable to the lockstep tool.
+            # `kubectl exec` passes these variables to the lockstep tool.
+            - {name: LOCKSTEP_ADMIN, value: "https://bank-$(LOCKSTEP_CLUSTER_NODE).bank.$(NAMESPACE).svc:9001"}
             - {name: LOCKSTEP_ADMIN_CA_FILE, value: /etc/bank/tls/ca.crt}
             - {name: LOCKSTEP_ADMIN_TOKEN_FILE, value: /etc/bank/secrets/token}
           ports:

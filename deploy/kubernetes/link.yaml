@@ -25,6 +25,7 @@ spec:
           image: bank:1
           command:
             - lockstep
+            - cluster
             - link
             - us=bank-1.bank.us.svc:7070,bank-2.bank.us.svc:7070,bank-3.bank.us.svc:7070
             - eu=bank-1.bank.eu.svc:7070,bank-2.bank.eu.svc:7070,bank-3.bank.eu.svc:7070

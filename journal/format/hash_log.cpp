@@ -179,7 +179,7 @@ Result<void> HashLog::append(HashEntry entry) {
       if (what == nullptr) return {};
       return fail(ErrorCode::diverged,
                   fmt::format("at batch {} the {} hash differs from {} (root: recorded {}, computed {}; effects: "
-                              "recorded {}, computed {}); run `replay verify --checked` to find out which is correct",
+                              "recorded {}, computed {}); run `verify --checked` to find out which is correct",
                               entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
                               before.effects.short_hex(), entry.effects.short_hex()));
     }

@@ -204,7 +204,7 @@ Result<void> Inspection::scan(std::size_t at) {
     if (defect)
       corrupt(
           segment.path(),
-          fmt::format("{}; run 'lockstep journal repair {}' to rewrite the header; the blocks are verified separately",
+          fmt::format("{}; run 'lockstep recover journal {}' to rewrite the header; the blocks are verified separately",
                       defect->cause, directory_));
     LOCKSTEP_TRY(scan_used(segment, info, at));
   }

@@ -162,7 +162,7 @@ Result<void> skip_offline(Disk& disk, const std::string& directory, const Invoca
   const auto chain = LOCKSTEP_TRY(find_chain(disk, directory, id.batch));
   if (!chain)
     return fail(ErrorCode::usage,
-                fmt::format("{}: the journal does not contain batch {}; run `lockstep journal info` to see its range",
+                fmt::format("{}: the journal does not contain batch {}; run `lockstep info` to see its range",
                             directory, id.batch));
   const Skip skip{id, *chain};
   if (const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true)); std::ranges::count(skips.all, skip) != 0)

@@ -87,7 +87,7 @@ Result<void> SliceWriter::choose_start() {
   if (snapshot_ || reader_->hard_state().oldest_segment_id == 1) return {};
   return fail(ErrorCode::incomplete,
               fmt::format("{} has no valid snapshot before seq {}, and the journal was pruned up to seq {}; start the "
-                          "range after a snapshot that `lockstep journal info` shows",
+                          "range after a snapshot that `lockstep info` shows",
                           request_.from, request_.first_seq, reader_->position().seq));
 }
 

@@ -136,7 +136,7 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
     return fail(ErrorCode::diverged,
                 fmt::format("the snapshot of batch {} has state hash {} and output hash {}, but executing that batch "
                             "gave {} and {}: actor memory was changed by a write that lockstep did not track; run "
-                            "`replay verify --checked` to find the write",
+                            "`verify --checked` to find the write",
                             index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
   header.version = snapshot_version;  // The header may come from a snapshot of an older version.

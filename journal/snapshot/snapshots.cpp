@@ -148,7 +148,7 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid)
       return fail(ErrorCode::corrupt,
-                  fmt::format("{}: the first block is invalid: {}; run `lockstep journal verify` for details",
+                  fmt::format("{}: the first block is invalid: {}; run `lockstep verify --files` for details",
                               segment.path(), first.cause));
     needed.insert(needed.begin(), id);
     if (position_before(*first.header).index <= snapshot.index) return needed;

@@ -127,7 +127,7 @@ Result<void> verify_packed_copy(Disk& disk, const std::string& path) {
     copy.accept(block);
   }
   return fail(ErrorCode::corrupt,
-              fmt::format("the packed copy of the segment is invalid at offset {}; run 'lockstep journal verify'",
+              fmt::format("the packed copy of the segment is invalid at offset {}; run 'lockstep verify --files'",
                           copy.offset()));
 }
 

@@ -279,7 +279,7 @@ std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
       "; {}/{} records batch {} as durable, but the journal does not contain it; if no other copy exists and you "
-      "accept losing batch {} and all later batches, move that file away and run 'lockstep journal repair {} "
+      "accept losing batch {} and all later batches, move that file away and run 'lockstep recover journal {} "
       "--accept-tail' (this fails if other files also record them as durable)",
       options_.directory, hash_log_name, known_.anchors.back().index, corrupt.index, options_.directory);
 }
@@ -291,11 +291,11 @@ Result<void> Recovery::evaluate_findings() {
   const auto corrupt = is(TailClass::corrupt);
   corrupt_ = corrupt != findings_.end();
   if (corrupt_ && !options_.cluster) {
-    // If accept_tail is set, the operator is already running `journal repair`, so do not suggest that command.
+    // If accept_tail is set, the operator is already running `recover journal`, so do not suggest that command.
     const std::string repair =
         options_.accept_tail
             ? std::string()
-            : fmt::format("run 'lockstep journal repair {}'; if it reports missing batches, ", options_.directory);
+            : fmt::format("run 'lockstep recover journal {}'; if it reports missing batches, ", options_.directory);
     return fail(ErrorCode::corrupt, fmt::format("{}; nothing was changed; {}{}{}", describe(*corrupt), repair,
                                                 restore_advice, hash_log_advice(*corrupt)));
   }
@@ -303,7 +303,7 @@ Result<void> Recovery::evaluate_findings() {
   if (found == findings_.end() || options_.accept_tail || options_.cluster) return {};
   return fail(ErrorCode::ambiguous,
               fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; {}; as a last "
-                          "resort, run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
+                          "resort, run 'lockstep recover journal {} --accept-tail' to truncate the corrupt tail",
                           describe(*found), found->index, restore_advice, options_.directory));
 }
 

@@ -185,7 +185,7 @@ class ParallelReplay {
         ErrorCode::diverged,
         fmt::format("{} differs from a replay of batches {} to {}: the snapshot's hashes are state {}, effects {}, but "
                     "the replay computed state {}, effects {}; use the build that wrote the journal, or run "
-                    "`replay verify --matrix`",
+                    "`verify --matrix`",
                     snapshot_path(part.end->batch), result->from.batch + 1, part.end->batch, part.end->root.short_hex(),
                     part.end->effects.short_hex(), result->hashes.root.short_hex(),
                     result->hashes.effects.short_hex()));

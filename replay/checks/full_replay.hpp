@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replays whole batches and compares every checkpoint with the hash log, for `replay verify`.
+/// Replays whole batches and compares every checkpoint with the hash log, for `verify`.
 
 #include "replay/checks/call_checker.hpp"
 #include "replay/checks/hosted_checker.hpp"

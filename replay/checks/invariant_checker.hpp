@@ -2,7 +2,7 @@
 #pragma once
 
 /// Evaluates an application's invariants (lockstep/invariants.hpp) on the actors of a single executor, and on a
-/// recorded journal for `replay check`. Not thread-safe.
+/// recorded journal for `verify --invariants`. Not thread-safe.
 
 #include <array>
 #include <functional>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// `replay verify --matrix`: detects nondeterministic handlers. It replays a journal several times, each time with one
+/// `verify --matrix`: detects nondeterministic handlers. It replays a journal several times, each time with one
 /// condition changed (a Variation), and compares the results. See docs/reference/determinism.md.
 
 #include "replay/checks/comparison.hpp"

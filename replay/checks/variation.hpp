@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// `replay verify --matrix` compares a baseline replay with replays under changed conditions. The baseline has fixed
+/// `verify --matrix` compares a baseline replay with replays under changed conditions. The baseline has fixed
 /// addresses, a zeroed stack, and zeroed heap blocks in ascending order. Each Variation changes one condition, so a
 /// differing result points to the cause of the nondeterminism.
 
@@ -24,7 +24,7 @@ struct Variation {
   std::string_view likely_cause;  ///< Completes the advice "look for ...", which is printed after a difference.
 };
 
-/// The replays that `replay verify --matrix` compares with a baseline replay. Each changes one condition that must not
+/// The replays that `verify --matrix` compares with a baseline replay. Each changes one condition that must not
 /// affect a deterministic handler. "repeat" changes nothing.
 inline constexpr Variation variations[] = {
     {"calls", "forbidden calls are detected", ""},

@@ -73,7 +73,7 @@ Result<DataDirectory> DataDirectory::only(const Release& one, const std::string&
   if (one.first_batch() > first_.batch) {
     if (start_file.empty() && view.snapshots_.empty())
       return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no snapshot to start from; to replay through "
-                                                     "the upgrade, use `replay verify`, `trace` or `blame` with "
+                                                     "the upgrade, use `verify`, `trace` or `blame` with "
                                                      "--releases",
                                                      path_, one.genesis.release));
     view.first_ = start_file.empty() ? view.snapshots_.front() : Position::after(one.start->position);

@@ -211,7 +211,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
   }
   const std::uint64_t unmatched = first_unmatched_batch(sources, at_batch.value_or(UINT64_MAX));
   if (common.empty() && unmatched == 0) {
-    verdict.reason = "the sources have no checkpoint in common; to force one, run `snapshot take` on the leader";
+    verdict.reason = "the sources have no checkpoint in common; to force one, run `cluster snapshot` on the leader";
     return verdict;
   }
   if (!common.empty()) verdict.batch = at_batch.value_or(common.back());

@@ -92,7 +92,7 @@ Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoin
     return {};
   }
   std::string advice = explain_ ? explain_(now.batch) : "";
-  if (advice.empty()) advice = "`replay verify --checked` detects untracked writes to actor memory";
+  if (advice.empty()) advice = "`verify --checked` detects untracked writes to actor memory";
   return fail(
       ErrorCode::diverged,
       fmt::format("batch {} (seq {}) differs: the recorded hashes are state {}, effects {}, chain {}, but the replay "

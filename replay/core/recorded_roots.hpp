@@ -24,7 +24,7 @@ class RecordedRoots {
                                                   std::uint64_t window = 4096);
 
   /// Customizes the error for a hash mismatch. `explain` receives the batch and returns advice to include. If it
-  /// returns "", the error recommends `replay verify --checked`.
+  /// returns "", the error recommends `verify --checked`.
   void explain_with(std::function<std::string(std::uint64_t batch)> explain) { explain_ = std::move(explain); }
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.

@@ -49,7 +49,7 @@ Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64
   return fail(
       ErrorCode::incomplete,
       fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot replay through an "
-                  "upgrade; use `replay verify`, `trace` or `blame` with --releases",
+                  "upgrade; use `verify`, `trace` or `blame` with --releases",
                   directory.path(), release.genesis.release, batch));
 }
 
@@ -67,7 +67,7 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
   if (last != cluster::own_build())
     return fmt::format(
         "another build ({}) last ran this journal, so a changed handler may explain the difference; verify "
-        "with that build, or from the newest snapshot with `replay verify --from end`",
+        "with that build, or from the newest snapshot with `verify --from end`",
         last.text());
   const std::uint64_t start = state->last_build.start_index;
   if (batch > start) return "";
@@ -75,7 +75,7 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
   const bool has_records = snapshot != directory.snapshots().end() && snapshot->seq < directory.last().seq;
   return fmt::format(
       "another build wrote the batches up to {}, so a changed handler may explain the difference; verify "
-      "those batches with that build, and the later batches with `replay verify --from {}`",
+      "those batches with that build, and the later batches with `verify --from {}`",
       start, has_records ? std::to_string(snapshot->seq + 1) : "end");
 }
 

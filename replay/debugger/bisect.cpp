@@ -300,7 +300,7 @@ class Bisector {
     has_differing_save_ = true;
     undetermined(
         "could not determine which change first differs: the nodes agree until a hosted object of {} is saved; let its "
-        "checksum() cover the differing value, check its save(), or run `replay verify --matrix`",
+        "checksum() cover the differing value, check its save(), or run `verify --matrix`",
         found_.actor);
   }
 

@@ -333,8 +333,8 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
     summary.value = LOCKSTEP_TRY(watcher.value_text());
     summary.later_changes = watcher.later_changes();
   } catch (const StateError& error) {
-    return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
-                                                directory.name_of(options.path.actor), error.what()));
+    return fail(ErrorCode::corrupt,
+                fmt::format("{}: {}; run `verify --checked`", directory.name_of(options.path.actor), error.what()));
   }
   summary.verification = LOCKSTEP_TRY(entries.finish());
   if (entries.is_dropping()) {

@@ -180,7 +180,8 @@ class ReleaseRunner {
                       release.start ? fmt::format(", activated at seq {}", release.start->position.seq) : "",
                       is_migrated ? "; the migrated state has the recorded hash" : ""));
     const std::string output_file = is_json ? states_ + "/result.json" : "";
-    const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
+    const std::vector<std::string> arguments = replay_.arguments.empty() ? own_arguments() : replay_.arguments;
+    const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, arguments, output_file));
     const bool may_be_damage = code == ExitCode::corrupt || code == ExitCode::incomplete;
     if (may_be_damage && can_start && !verifies_start && !has_state(release, start)) {
       report_.note(fmt::format("release {} has no intact snapshot to start from; trying again without one", number));
@@ -205,7 +206,7 @@ class ReleaseRunner {
     return {};
   }
 
-  /// Returns the JSON object that holds the verdict. For `replay verify`, this is the top-level
+  /// Returns the JSON object that holds the verdict. For `verify`, this is the top-level
   /// object. For other commands, it is the "verification" member.
   nlohmann::json& verdict() { return replay_.repeats_migrations ? json_ : json_["verification"]; }
 

@@ -7,6 +7,8 @@
 
 #include <functional>
 #include <optional>
+#include <string>
+#include <vector>
 
 #include "base/exit_code.hpp"
 #include "base/json_text.hpp"
@@ -36,6 +38,7 @@ struct ReleaseReplay {
   bool repeats_migrations = false;  ///< Reruns each upgrade's migration, even if a snapshot holds its result.
   /// Optional filter, called with the manifest of each release. If it returns an error, that release is skipped.
   std::function<Result<void>(const Manifest&)> applies_to = {};
+  std::vector<std::string> arguments = {};  ///< Of each child. If empty, it gets those of this process.
 };
 
 struct ReleaseReport {

@@ -306,7 +306,7 @@ std::optional<Result<void>> SkipAgreement::try_request(const Request& request) {
     if (vote->executed >= id.batch)
       return fail(ErrorCode::usage,
                   fmt::format("cannot skip invocation {}: {} has executed it; fix the halted "
-                              "members, stop them and run `lockstep cluster unfence --data DIR` on each",
+                              "members, stop them and run `lockstep recover unfence --data DIR` on each",
                               id.text(), name));
     if (vote->first_unseen > id.batch || vote->membership_index >= id.batch) unsure.push_back(name);
     voters += member.role == consensus::MemberRole::voter ? 1 : 0;

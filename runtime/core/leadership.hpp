@@ -17,6 +17,7 @@ struct MemberAddresses {
   std::uint64_t id = 0;
   std::string native = {};  ///< HOST:PORT.
   std::string http = {};    ///< A URL without a final slash, or empty if the member does not serve HTTP.
+  std::string admin = {};   ///< HOST:PORT, or empty if it is unknown.
 };
 
 /// The addresses at which the members of a cluster serve clients. Members exchange them after the peer handshake, so

@@ -140,7 +140,7 @@ ArenaMemory AsideSaver::grow(std::uint32_t, std::uint64_t bytes) {
 
 void AsideSaver::after_rebuild(const detail::Rebuild& rebuild) {
   if (!rebuild.difference) return;
-  rebuild_failure_ = fmt::format("in a rebuild, {}; run `replay verify --matrix`", rebuild.difference->text());
+  rebuild_failure_ = fmt::format("in a rebuild, {}; run `verify --matrix`", rebuild.difference->text());
 }
 
 }  // namespace lockstep

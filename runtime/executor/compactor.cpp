@@ -77,7 +77,7 @@ class Compactor::Copier final : private ArenaOwner {
     for (std::uint64_t page = 0; page < pages.size(); ++page) {
       if (pages[page] && !memory.is_intact(index, page))
         return fail(ErrorCode::corrupt, fmt::format("its memory changed through an untracked write, in the page at "
-                                                    "offset {}; run `replay verify --checked`",
+                                                    "offset {}; run `verify --checked`",
                                                     page * page_bytes));
     }
     return {};

@@ -68,7 +68,7 @@ void Scrubber::report() {
   const Address actor = shard_at(next_).memory.owner_of(next_.arena);
   log(LogLevel::error, "executor",
       "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
-      "`replay verify --checked` to find a faulty handler, and test the host's memory if there is none",
+      "`verify --checked` to find a faulty handler, and test the host's memory if there is none",
       application_.actor(actor.type)->name, detail::PrintedKey(actor).view(), next_.page * page_bytes,
       sessions_.corruption_remedy());
 }

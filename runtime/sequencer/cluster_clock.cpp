@@ -119,7 +119,7 @@ void ClusterClock::update_alarm() {
       "this node's clock is {} s {} cluster time and is not used for timestamps; if the clock is wrong, check its time "
       "service; if it is right, {}",
       std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind",
-      ahead_ns > 0 ? "correct the other members' clocks, or run `lockstep clock accept` on a standalone node"
+      ahead_ns > 0 ? "correct the other members' clocks, or run `lockstep recover clock` on a standalone node"
                    : "a wrong clock has pushed cluster time ahead, and cluster time cannot move backward");
 }
 

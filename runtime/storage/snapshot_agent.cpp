@@ -355,7 +355,8 @@ void SnapshotAgent::plan_pruning(const Now& now) {
   const std::uint64_t needed = limits.backup_index;
   if (needed != 0 && needed < history->first_index())
     log(LogLevel::warning, "snapshot",
-        "pruning batches that the backup still needs, from batch {}; check `backup run`, or raise [backup] keep_bytes",
+        "pruning batches that the backup still needs, from batch {}; check `lockstep backup`, or raise [backup] "
+        "keep_bytes",
         needed);
 }
 

@@ -131,7 +131,7 @@ void require_no_changes(std::span<const std::byte> image, const std::string& pat
   throw detail::ConversionFailure{
       path, fmt::format("the hosted object has {}, which only the old release can save. If that release has logged a "
                         "failed or skipped save, correct its cause. Otherwise, for `upgrade --data`, start and stop "
-                        "the old release; for a snapshot file, run `lockstep snapshot take --save-objects`",
+                        "the old release; for a snapshot file, run `lockstep cluster snapshot --save-objects`",
                         pluralize(count, "unsaved change"))};
 }
 
@@ -316,7 +316,7 @@ bool ActorMigrator::plan_upgraded(const OldActorType& type, const ActorHeader& h
         "cluster status` shows no waiting actors");
   throw StateError(
       "the actor's upgraded() has failed; first ship a release that fixes that handler and has no new hook for this "
-      "type, or see `lockstep resolve --help`");
+      "type, or see `lockstep recover resolve --help`");
 }
 
 void ActorMigrator::check_timers(const OldActorType& type, std::span<const std::byte> image) const {

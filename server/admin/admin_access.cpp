@@ -164,8 +164,9 @@ void AdminAccess::set_backup_token(std::string token) {
 
 bool AdminAccess::has_token(const HttpRequest& request) {
   const std::lock_guard lock(mutex_);
-  if (request.method == "GET" && is_backup_path(request.path) && presents_token(request.authorization, backup_token_))
-    return true;
+  // A backup finds the other members in /status.
+  const bool is_for_backup = request.method == "GET" && (is_backup_path(request.path) || request.path == "/status");
+  if (is_for_backup && presents_token(request.authorization, backup_token_)) return true;
   // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
   return presents_token(request.authorization, operator_token_) ||
          (!request.is_encrypted && presents_token(request.authorization, local_token_));

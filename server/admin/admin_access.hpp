@@ -60,7 +60,7 @@ class AdminAccess {
   AdminAccess(const std::string& directory, int listener);
 
   void set_operator_token(std::string token);
-  /// Sets a token that is valid only for is_backup_path().
+  /// Sets a token that is valid only for is_backup_path() and /status.
   void set_backup_token(std::string token);
   /// Returns an error response unless the request is allowed.
   [[nodiscard]] std::optional<HttpResponse> reject(const HttpRequest& request);

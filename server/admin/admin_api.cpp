@@ -122,7 +122,7 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
   else if (clock.status().ahead_ns > ClusterClock::tolerance_ns)
     page["error"] =
         "this node's clock is ahead of cluster time, so cluster time could jump when the next release starts; correct "
-        "the clock, or run `lockstep clock accept` if it is right";
+        "the clock, or run `lockstep recover clock` if it is right";
   else if (const auto started = start_upgrade(agent, parameters); !started)
     page["error"] = started.error().message;
   else
@@ -180,11 +180,12 @@ constexpr const char* member_role_names[] = {"learner", "voter", "spare"};
 constexpr const char* catch_up_names[] = {"none", "running", "aborted", "finished"};
 
 std::vector<NodeStatus::Member> members_of(const cluster::MembershipView& view, const cluster::MemberHealth& health,
-                                           consensus::NodeId self) {
+                                           const MemberDirectory& directory, consensus::NodeId self) {
   std::vector<NodeStatus::Member> members;
   for (const auto& [known, progress, is_connected, differs_at] : view) {
     members.push_back({.node = known.id,
                        .address = known.address,
+                       .admin = directory.find(known.id).admin,
                        .role = member_role_names[static_cast<std::size_t>(known.role)],
                        .connected = known.id != self ? std::optional(is_connected) : std::nullopt,
                        .clock_alarm = is_connected && health.has_wrong_clock(known.id),
@@ -224,7 +225,8 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
       .installing = raft.installing,
       .transferring_to = raft.transferring_to,
       .disk_full = replicator.lacks_space(),
-      .members = members_of(replicator.members(), replicator.health(), member.self())};
+      .members = members_of(replicator.members(), replicator.health(), member.leadership().members, member.self()),
+      .admin_members = admin_members_of(config)};
   if (const auto fetching = replicator.fetching())
     status.fetching = NodeStatus::Fetch{fetching->index, fetching->bytes, fetching->total_bytes};
   return status;
@@ -257,16 +259,17 @@ std::string alert_of(const StuckHandler& stuck, const NodeStatus::StuckCall& sta
   if (stuck.kind == StuckHandler::Kind::upgrade)
     return fmt::format(
         "{} is stuck: upgraded() trapped with {}, so the actor takes no messages; ship a release that fixes the "
-        "handler, or see `lockstep resolve --help`",
+        "handler, or see `lockstep recover resolve --help`",
         name, status.trap);
   if (stuck.trap == TrapKind::in_doubt)
     return fmt::format(
-        "{} is in doubt: find out whether the other group has committed its {}, and run `lockstep resolve` with "
+        "{} is in doubt: find out whether the other group has committed its {}, and run `lockstep recover resolve` "
+        "with "
         "--abandon if it has, or else with --fail",
         name, status.request);
   return fmt::format(
-      "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`", name,
-      status.handler, status.request, status.trap, pluralize(status.attempts, "attempt"));
+      "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep recover resolve --help`",
+      name, status.handler, status.request, status.trap, pluralize(status.attempts, "attempt"));
 }
 
 void add_stuck_handlers(const NodeView& node, bool has_token, NodeStatus& status) {
@@ -295,10 +298,10 @@ void add_stopped_links(Execution& execution, NodeStatus& status) {
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     for (const std::string& group : execution.host(i).stopped_links()) {
       status.stopped_links.push_back(group);
-      status.alerts.push_back(
-          fmt::format("the link to {} has stopped, because the groups disagree about their calls; run `lockstep link` "
-                      "with --resume",
-                      group));
+      status.alerts.push_back(fmt::format(
+          "the link to {} has stopped, because the groups disagree about their calls; run `lockstep cluster link` "
+          "with --resume",
+          group));
     }
   }
 }
@@ -384,9 +387,22 @@ std::string describe_ban(const Application& application, const RequestBans::Acti
     const auto& handler = std::get<HandlerBan>(ban.target);
     scope = handler.first_key == handler.last_key ? "on the actor that crashed" : "on all actors";
   }
-  return fmt::format("{} to {} is banned {} for another {} s; to end the ban, run `lockstep unban {}`",
-                     application.message_name(message_type), actor != nullptr ? actor->name : "?", scope,
-                     ban.left_ns / 1'000'000'000 + 1, ban.cause.text());
+  return fmt::format("{} to {} is banned {} for another {} s", application.message_name(message_type),
+                     actor != nullptr ? actor->name : "?", scope, ban.left_ns / 1'000'000'000 + 1);
+}
+
+void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status) {
+  for (const Skip& skip : node.state.recent_skips()) {
+    status.skips.push_back(describe_skip(node.env.application, skip, has_token));
+    status.alerts.push_back(status.skips.back());
+  }
+
+  for (const auto& ban : active_bans(node)) {
+    const NodeStatus::Ban listed{ban.cause.text(), describe_ban(node.env.application, ban, has_token)};
+    status.bans.push_back(listed);
+    status.alerts.push_back(
+        fmt::format("{}; to end the ban, run `lockstep recover unban {}`", listed.description, listed.invocation));
+  }
 }
 
 /// Journals an operator's decision to end a ban, and waits for it to take effect.
@@ -471,6 +487,7 @@ std::string status_page(const NodeView& node, bool has_token) {
                     .batch_executed = node.executed_batch(),
                     .live = health.is_live(),
                     .ready = health.is_ready(),
+                    .stalled = node.health.is_stalled(),
                     .failed = node.log.failed(),
                     .disk_full = node.log.lacks_space(),
                     .memory_full = node.state.memory().is_full(),
@@ -492,9 +509,7 @@ std::string status_page(const NodeView& node, bool has_token) {
   if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)
     status.waiting_actors = queued;
   add_stopped_links(node.state.execution(), status);
-  for (const Skip& skip : node.state.recent_skips())
-    status.alerts.push_back(describe_skip(node.env.application, skip, has_token));
-  for (const auto& ban : active_bans(node)) status.alerts.push_back(describe_ban(node.env.application, ban, has_token));
+  add_skips_and_bans(node, has_token, status);
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());

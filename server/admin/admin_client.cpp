@@ -43,7 +43,7 @@ Result<std::optional<int>> read_timeout_variable() {
 Result<HttpResponse> send_call(const AdminCall& call) {
   return send_http_call({.to = call.at.endpoint,
                          .uses_tls = call.at.uses_tls,
-                         .ca_file = path_or_variable(admin_credentials().ca_file, "LOCKSTEP_ADMIN_CA_FILE"),
+                         .ca_file = admin_authority_file(),
                          .method = call.method,
                          .target = call.path,
                          .token = call.token,
@@ -117,6 +117,10 @@ Result<std::string> admin_request(AdminCall& call) {
 AdminCredentials& admin_credentials() {
   static AdminCredentials credentials;
   return credentials;
+}
+
+std::string admin_authority_file() {
+  return path_or_variable(admin_credentials().ca_file, "LOCKSTEP_ADMIN_CA_FILE");
 }
 
 Result<void> check_timeout_variable() {

@@ -20,6 +20,9 @@ struct AdminCredentials {
 /// Returns the credentials of this process. Set them before the first request.
 [[nodiscard]] AdminCredentials& admin_credentials();
 
+/// Returns the file with the CAs that the user has chosen, or "" for those of the system.
+[[nodiscard]] std::string admin_authority_file();
+
 /// Fails with ErrorCode::usage if the variable LOCKSTEP_TIMEOUT_MS is set to an invalid value.
 [[nodiscard]] Result<void> check_timeout_variable();
 

@@ -30,9 +30,9 @@ Result<ReplayOutcome> DisputeReplay::poll(std::uint64_t seq) {
 }
 
 Result<ReplayOutcome> DisputeReplay::run_in_child(std::uint64_t seq) const {
-  log(LogLevel::info, "cluster", "replaying the journal up to seq {} for `cluster unfence`", seq);
+  log(LogLevel::info, "cluster", "replaying the journal up to seq {} for `recover unfence`", seq);
   ChildOptions options{.file = "/proc/self/exe",
-                       .arguments = {program_invocation_name, "replay", "verify", "--data", env_.config.data, "--from",
+                       .arguments = {program_invocation_name, "verify", "--data", env_.config.data, "--from",
                                      std::to_string(seq - 1), "--to", std::to_string(seq)},
                        .descriptors = {{STDOUT_FILENO, ChildOptions::null_device}},
                        .close_other_descriptors = true,
@@ -47,7 +47,7 @@ Result<ReplayOutcome> DisputeReplay::run_in_child(std::uint64_t seq) const {
     if (!status) continue;
     if (status->shell_status() == 0) return ReplayOutcome::equal;
     if (status->code == std::to_underlying(ExitCode::different)) return ReplayOutcome::different;
-    return fail(ErrorCode::incomplete, "`replay verify` " + status->text() + "; see the member's log");
+    return fail(ErrorCode::incomplete, "`verify` " + status->text() + "; see the member's log");
   }
   return fail(ErrorCode::incomplete, "the member is stopping");
 }

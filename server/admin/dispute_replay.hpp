@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds out whether a replay reproduces this member's hashes, for `cluster unfence`. The replay runs in a child
+/// Finds out whether a replay reproduces this member's hashes, for `recover unfence`. The replay runs in a child
 /// process, which has none of the member's static variables, and whose crash costs no vote. A simulated member replays
 /// at once, in its own process. Thread-safe.
 

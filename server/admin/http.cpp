@@ -463,7 +463,7 @@ Result<HttpResponse> send_http_call(const HttpCall& call) {
   // Loading the certificates is slow, and a server closes a connection that stays silent. So it comes first.
   const auto context =
       client::TlsContext::create({.tls = call.uses_tls, .authority = call.uses_tls ? call.ca_file : ""});
-  if (!context) return fail(ErrorCode::usage, context.error() + "; check --ca-file");
+  if (!context) return fail(ErrorCode::usage, context.error() + "; check --tls-ca");
   const auto deadline = [&] { return SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms); };
   auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline());
   if (!socket)
@@ -483,7 +483,7 @@ Result<HttpResponse> send_http_call(const HttpCall& call) {
   if (exchanged) return HttpResponse{stream.message().result_int(), std::move(stream.message().body())};
   if (socket->has_untrusted_peer())
     return fail(ErrorCode::usage,
-                "cannot verify the certificate; check --ca-file, and that the certificate names this host and has not "
+                "cannot verify the certificate; check --tls-ca, and that the certificate names this host and has not "
                 "expired");
   return fail(ErrorCode::incomplete,
               fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", call.target,

@@ -64,10 +64,34 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
 
 void add_rejection_samples(Perimeters perimeters, std::vector<Sample>& all) {
   // The names of wire::WireError.
-  constexpr const char* reasons[] = {"", "malformed", "version", "unknown_type", "too_large", "verification_failed", "overload",
-      "unsupported", "trapped", "stopping", "halted", "window", "stale", "no_session", "reply_lost", "session_moved", "not_leader",
-      "incomplete", "invalid_key", "unauthenticated", "unknown_stream", "forbidden", "pending", "quarantined", "behind",
-      "wrong_cluster", "token_expired", "rate_limited"};
+  constexpr const char* reasons[] = {"",
+                                     "malformed",
+                                     "version",
+                                     "unknown_type",
+                                     "too_large",
+                                     "verification_failed",
+                                     "overload",
+                                     "unsupported",
+                                     "trapped",
+                                     "stopping",
+                                     "halted",
+                                     "window",
+                                     "stale",
+                                     "no_session",
+                                     "reply_lost",
+                                     "session_moved",
+                                     "not_leader",
+                                     "incomplete",
+                                     "invalid_key",
+                                     "unauthenticated",
+                                     "unknown_stream",
+                                     "forbidden",
+                                     "pending",
+                                     "quarantined",
+                                     "behind",
+                                     "wrong_cluster",
+                                     "token_expired",
+                                     "rate_limited"};
   static_assert(std::size(reasons) == wire::wire_error_count);
 
   for (std::size_t i = 1; i < wire::wire_error_count; ++i) {  // Error codes start at 1.

@@ -5,6 +5,7 @@
 
 #include "base/json_text.hpp"
 #include "replay/core/position.hpp"
+#include "server/admin/member_state.hpp"
 
 template <class T>
 struct nlohmann::adl_serializer<std::optional<T>> {
@@ -17,7 +18,7 @@ struct nlohmann::adl_serializer<std::optional<T>> {
 
 namespace lockstep {
 
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Member, node, address, role, connected, clock_alarm,
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Member, node, address, admin, role, connected, clock_alarm,
                                                 diverged_at, behind, durable_batch, catch_up)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fetch, batch, bytes, total_bytes)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Repair, gaps, first_batch, last_batch, fetched_batches,
@@ -26,12 +27,13 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name,
                                                 leader, stale, lost_batches, accepts_requests, last_batch,
                                                 durable_batch, committed_batch, applied_batch, recovering,
                                                 resumed_after_batch, installing, transferring_to, disk_full, members,
-                                                fetching, repairing)
+                                                admin_members, fetching, repairing)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Clock, alarm, offset_ms)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_snapshot, attempt, term, plan,
                                                 expected_pause_ms, reason, pause_ms, expected_save_ms, save_ms)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fence, at_batch, reason)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Halt, invocation, description, crashes)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Ban, invocation, description)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCall, id, actor_type, request, handler, trap, attempts)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCalls, count, first, timers, upgrades)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Holder, principal, amount)
@@ -39,9 +41,10 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_se
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
                                                 ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
-                                                failed, failure, disk_full, memory_full, journal_corrupt, clock,
-                                                cluster, upgrade, fenced, last_break, halted, stuck_calls,
-                                                waiting_actors, stopped_links, replaying, alerts, holders, redacted)
+                                                stalled, failed, failure, disk_full, memory_full, journal_corrupt,
+                                                clock, cluster, upgrade, fenced, last_break, halted, stuck_calls,
+                                                waiting_actors, stopped_links, replaying, skips, bans, alerts, holders,
+                                                redacted)
 
 namespace {
 
@@ -61,6 +64,10 @@ std::string encode_status(const NodeStatus& status) {
   nlohmann::json page = status;
   erase_nulls(page);
   page["schema"] = status_schema;
+
+  const std::vector<Condition> conditions = conditions_of(status);
+  page["state"] = state_name(conditions);
+  if (!conditions.empty()) page["reason"] = reason_name(conditions.front());
   return json_text(page);
 }
 

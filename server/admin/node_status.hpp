@@ -21,6 +21,7 @@ struct NodeStatus {
   struct Member {
     std::uint64_t node = 0;
     std::string address = {};            ///< Peer address.
+    std::string admin = {};              ///< HOST:PORT, as the member has announced it. Empty if it is unknown.
     std::string role = {};               ///< "voter", "learner" or "spare" (non-voting).
     std::optional<bool> connected = {};  ///< Empty for this node itself.
     bool clock_alarm = false;
@@ -67,6 +68,7 @@ struct NodeStatus {
     std::uint64_t transferring_to = 0;
     bool disk_full = false;
     std::vector<Member> members = {};
+    std::vector<std::string> admin_members = {};  ///< The setting [admin] members.
     std::optional<Fetch> fetching = {};
     std::optional<Repair> repairing = {};
   };
@@ -97,9 +99,13 @@ struct NodeStatus {
     std::uint64_t crashes = 0;
   };
 
+  struct Ban {
+    std::string invocation = {};  ///< The crash that caused it.
+    std::string description = {};
+  };
   /// A stuck call, a stuck timer or a failed upgraded().
   struct StuckCall {
-    std::optional<std::string> id = {};  ///< ACTOR/KEY#NUMBER, for `lockstep resolve`.
+    std::optional<std::string> id = {};  ///< ACTOR/KEY#NUMBER, for `lockstep recover resolve`.
     std::string actor_type = {};
     std::string request = {};
     std::string handler = {};  ///< "answered", "failed", "on" for a timer, or "upgraded".
@@ -144,6 +150,7 @@ struct NodeStatus {
   bool live = false;
   bool ready = false;
   std::optional<std::string> not_ready = {};
+  bool stalled = false;  ///< The disk, the executors or a thread makes no progress.
   bool failed = false;
   std::optional<std::string> failure = {};
   bool disk_full = false;
@@ -159,12 +166,15 @@ struct NodeStatus {
   std::optional<std::uint64_t> waiting_actors = {};  ///< Their upgraded() is due. Unset if there are none.
   std::vector<std::string> stopped_links = {};       ///< The names of the other groups.
   std::optional<Replay> replaying = {};
+  std::vector<std::string> skips = {};  ///< Describes the handlers of this build that were skipped in the last day.
+  std::vector<Ban> bans = {};
   std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
   Holders holders = {};                  ///< Empty while all clients are anonymous.
   /// Principals, actor keys and the output of child processes were left out, because the request had no token.
   bool redacted = false;
 };
 
+/// Adds the keys "state" and "reason"; see member_state.hpp.
 [[nodiscard]] std::string encode_status(const NodeStatus& status);
 
 /// A missing key keeps its default. Fails with ErrorCode::incomplete if the schema or the type of a value is wrong.

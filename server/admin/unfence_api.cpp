@@ -152,7 +152,7 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
     LOCKSTEP_TRY(
         node.state.order_unfence(step == "fetch" ? cluster::Fence::Next::fetch : cluster::Fence::Next::resume, range));
   } else {
-    return fail(ErrorCode::usage, "invalid step; use `lockstep cluster unfence`");
+    return fail(ErrorCode::usage, "invalid step; use `lockstep recover unfence`");
   }
   return nlohmann::json(true);
 }
@@ -282,7 +282,7 @@ Result<UnfencePlan> Unfencer::choose_source(const std::vector<MemberReport>& mem
   if (!has_answered && std::ranges::count(members.front().voters, source) != 0)
     return fail(ErrorCode::incomplete, fmt::format("node {} has not answered", source));  // It may be restarting.
   return fail(ErrorCode::usage, source != 0
-                                    ? fmt::format("--from {}: that node is not a reachable, fenced voter", source)
+                                    ? fmt::format("--source {}: that node is not a reachable, fenced voter", source)
                                     : "no voter is fenced; for a halted member, stop it and use --data");
 }
 

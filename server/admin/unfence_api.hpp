@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Both sides of `cluster unfence --admin`. One member is the *source*, whose state the cluster keeps:
+/// Both sides of `recover unfence --admin`. One member is the *source*, whose state the cluster keeps:
 ///
 ///     a member serves       It is the source. Each fenced member fetches a new snapshot from it.
 ///     all are fenced        The source resumes alone. The others stay fenced, so that an upgrade can bring the fix.

@@ -134,12 +134,13 @@ http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view pe
 }
 
 MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address, const io::Endpoint& native,
-                                 const io::Endpoint& web) {
+                                 const io::Endpoint& web, const io::Endpoint& admin) {
   const auto reachable = [&](const std::string& configured, std::uint16_t port) {
     const io::Endpoint at{parse_endpoint(configured).value().host, port};
     return parse_member_address(at.text()) ? at.text() : fmt::format("{}:{}", http::host_of(peer_address), port);
   };
   MemberAddresses addresses{config.cluster_node, reachable(config.listen, native.port)};
+  if (admin.port != 0) addresses.admin = reachable(config.admin, admin.port);
   if (config.http.empty()) return addresses;
   const char* const scheme = config.tls_certificate.empty() ? "http://" : "https://";
   addresses.http = config.advertise_http.empty() ? scheme + reachable(config.http, web.port) : config.advertise_http;

@@ -30,10 +30,11 @@ namespace lockstep {
 /// `peer_address` is the node's entry in [cluster] members, or empty.
 [[nodiscard]] http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address);
 
-/// Returns the addresses at which clients reach this member's native and HTTP ports. If a port listens on a wildcard
-/// address, the host of `peer_address` is used instead.
+/// Returns the addresses at which clients reach this member's native, HTTP and admin ports. If a port listens on a
+/// wildcard address, the host of `peer_address` is used instead.
 [[nodiscard]] MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address,
-                                               const io::Endpoint& native, const io::Endpoint& web);
+                                               const io::Endpoint& native, const io::Endpoint& web,
+                                               const io::Endpoint& admin);
 
 /// Returns the codec of a ClientPort that the valid `config` enables, or null for the native protocol.
 [[nodiscard]] Result<std::unique_ptr<Codec>> make_codec(std::size_t port, const NodeConfig& config,

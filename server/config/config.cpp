@@ -246,7 +246,7 @@ std::vector<Key> make_config_keys() {
       integer("journal", "segment_bytes", &NodeConfig::segment_bytes, 16 << 20, 1 << 30,
               "Size of a segment file. The node raises it to fit the largest batch."),
       integer("clock", "max_jump_s", &NodeConfig::clock_max_jump_s, 0, 4'000'000'000,
-              "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
+              "If its wall clock jumps by more than this, a standalone node waits for `lockstep recover clock`."),
       integer("cluster", "node", &NodeConfig::cluster_node, 0, 63, "ID of this member. 0 runs a standalone node."),
       text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),
       text("cluster", "members", &NodeConfig::cluster_members,
@@ -311,7 +311,7 @@ std::vector<Key> make_config_keys() {
       text("admin", "certificate_key", &NodeConfig::admin_certificate_key,
            "PEM file with the certificate's private key."),
       text("admin", "members", &NodeConfig::admin_members,
-           "Admin addresses of all members, separated by spaces or commas. The web console reads their status."),
+           "Admin addresses of all members, separated by spaces or commas, for the web console and for commands."),
       text("admin", "ca_file", &NodeConfig::admin_ca_file,
            "CA certificates for the https:// addresses in members. Empty trusts the system's CAs."),
       choice("log", "level", &NodeConfig::log_level,
@@ -347,7 +347,7 @@ std::vector<Key> make_config_keys() {
       integer("snapshots", "journal_hours", &NodeConfig::journal_kept_hours, 0, 1'000'000,
               "Maximum age of journal records retained only for replay. 0 means no limit."),
       text("backup", "token_file", &NodeConfig::backup_token_file,
-           "File with a token for `backup run`. It can read all data, but change nothing."),
+           "File with a token for `lockstep backup`. It can read all data, but change nothing."),
       integer("backup", "keep_bytes", &NodeConfig::backup_kept_bytes, 0, any,
               "Journal bytes to retain beyond journal_bytes while a backup needs them. 0 forgets the backup."),
       integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 selects a secret one."),
@@ -366,6 +366,16 @@ const Key* find_key(std::string_view section, std::string_view name) {
   for (const Key& key : config_keys())
     if (section == key.section && name == key.name) return &key;
   return nullptr;
+}
+
+bool is_essential(const Key& key, const NodeConfig& config) {
+  // See docs/reference/configuration.md#settings-to-learn-first.
+  constexpr std::string_view first_keys[] = {
+      "node.data",    "node.listen",         "node.admin",          "node.monitoring",         "node.releases",
+      "http.listen",  "clients.credentials", "clients.certificate", "clients.certificate_key", "cluster.node",
+      "cluster.name", "cluster.members",     "cluster.key_file",    "cluster.bootstrap",       "cluster.election_ms"};
+  return std::ranges::count(first_keys, fmt::format("{}.{}", key.section, key.name)) != 0 ||
+         key.print(config) != key.print(NodeConfig());
 }
 
 bool is_section(std::string_view section) {
@@ -502,13 +512,13 @@ Result<void> parse_config(std::string_view toml_text, const std::string& name, N
     const toml::table* table = content.as_table();
     if (table == nullptr || !is_section(section.str()))
       return reject(name, content.source(),
-                    fmt::format("unknown section or key '{}'; --dump-config lists all keys", section.str()));
+                    fmt::format("unknown section or key '{}'; --dump-config --all lists all keys", section.str()));
     for (const auto& [entry, value] : *table) {
       const Key* key = find_key(section.str(), entry.str());
       if (key == nullptr)
         return reject(
             name, value.source(),
-            fmt::format("unknown key '{}' in [{}]; --dump-config lists all keys", entry.str(), section.str()));
+            fmt::format("unknown key '{}' in [{}]; --dump-config --all lists all keys", entry.str(), section.str()));
       if (const auto wanted = key->read(config, value))
         return reject(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
     }
@@ -540,12 +550,13 @@ void warn_of_unknown_variables() {
   const std::vector<std::string> keys = config_key_names();
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view assignment = *entry, name = assignment.substr(0, assignment.find('='));
-    if (name == "LOCKSTEP_TOKEN_FILE") continue;  // This variable is for clients, and is not a misspelt setting.
+    if (name == "LOCKSTEP_TOKEN_FILE" || name == "LOCKSTEP_ADMIN") continue;  // These are for other commands.
     if (!name.starts_with("LOCKSTEP_") || is_service_link(name) || std::ranges::count(keys, name, variable_of) != 0)
       continue;
     if (std::ranges::any_of(keys, [&](const std::string& key) { return resembles_key(name, key); }))
       log(LogLevel::warning, "node",
-          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config lists", name);
+          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config --all lists",
+          name);
   }
 }
 
@@ -641,11 +652,12 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }
 
-std::string dump_config(const NodeConfig& config) {
+std::string dump_config(const NodeConfig& config, DumpedKeys keys) {
   std::string out;
   std::string_view section;
   for (const Key& key : config_keys()) {
     if (config.redis_commands == nullptr && std::string_view(key.name).ends_with("resp")) continue;
+    if (keys == DumpedKeys::essential && !is_essential(key, config)) continue;
     if (section != key.section) {
       section = key.section;
       out += fmt::format("{}[{}]\n", out.empty() ? "" : "\n", section);

@@ -247,8 +247,11 @@ void warn_of_unknown_variables();
 /// message or for the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
+/// The essential keys are those to learn first, and any whose value is not the default.
+enum class DumpedKeys : bool { essential, all };
+
 /// Returns the configuration as commented TOML that parse_config() can read back.
-[[nodiscard]] std::string dump_config(const NodeConfig& config);
+[[nodiscard]] std::string dump_config(const NodeConfig& config, DumpedKeys keys = DumpedKeys::all);
 
 /// The TCP ports for clients, in the order of their listeners.
 struct ClientPort {

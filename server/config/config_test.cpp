@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
+
 #include "base/testing/results.hpp"
 #include "lockstep/resp.hpp"
 
@@ -37,6 +39,15 @@ TEST_CASE("an HTTPS URL has a host, and nothing that could alter a request") {
   for (const char* text :
        {"http://a.test/", "https:///keys", "https://:1/", "https://me@a.test/", "https://a.test/\r\n"})
     CHECK(parts(text).empty());
+}
+
+TEST_CASE("a short dump has the 15 keys to learn first, and those that are set") {
+  NodeConfig config;
+  const auto count_keys = [&] { return std::ranges::count(dump_config(config, DumpedKeys::essential), '#'); };
+  CHECK(count_keys() == 15);
+  config.batch_buffers = 32;
+  CHECK(count_keys() == 16);
+  CHECK(dump_config(config, DumpedKeys::essential).contains("[batches]\nbuffers = 32"));
 }
 
 TEST_CASE("a dump has all keys, but those of Redis only if the program has Redis commands") {

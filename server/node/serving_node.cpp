@@ -248,7 +248,7 @@ class ServingNode final : public Node {
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints(),
                                 .snapshots = state_->snapshots()}};
   mutable DisputeReplay dispute_replay_{env_};
-  std::optional<FileSaver> files_;                 // Set while the threads run.
+  std::optional<FileSaver> files_;                  // Set while the threads run.
   std::atomic<std::uint32_t> pending_release_ = 0;  // For the metrics. Relaxed: it publishes no other data.
   std::optional<PeriodicThread> housekeeper_;  // For work that can block for long, such as closing a deleted snapshot.
   std::optional<PeriodicThread> memory_thread_;
@@ -283,12 +283,13 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     const io::Endpoint local{.host = config_.ipc, .inherited = local_listener.get(), .is_local = true};
     LOCKSTEP_TRY(perimeters_[first_with_clients_]->listen(local));
   }
-  member_.leadership().members.set(
-      client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native], endpoints_[ClientPort::http]));
   make_runners();
-  if (config_.admin.empty()) return {};
-  admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
-  admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
+  if (!config_.admin.empty()) {
+    admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
+    admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
+  }
+  member_.leadership().members.set(client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
+                                                    endpoints_[ClientPort::http], admin_endpoint()));
   return {};
 }
 
@@ -307,9 +308,11 @@ AdminHandlers ServingNode::admin_handlers() const {
                         {}};
     std::vector<Sample> samples = client_access_samples(*access_, tokens_.get());
     if (expiry_s != 0) samples.push_back(expiry);
-    samples.push_back({Sample::Kind::gauge, "lockstep_release_pending",
+    samples.push_back({Sample::Kind::gauge,
+                       "lockstep_release_pending",
                        "The newest release that is installed but not active, or 0.",
-                       static_cast<double>(pending_release_.load(std::memory_order_relaxed)), {}});
+                       static_cast<double>(pending_release_.load(std::memory_order_relaxed)),
+                       {}});
     return others() + prometheus_text(samples);
   };
   return all;

@@ -179,7 +179,7 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
   if (is_fenced)
     return fail(ErrorCode::diverged, data +
                                          ": this member is fenced and cannot run standalone; start it with its "
-                                         "[cluster] section, and run `lockstep cluster unfence --admin ADDRESS`");
+                                         "[cluster] section, and run `lockstep recover unfence --admin ADDRESS`");
   return {};
 }
 
@@ -235,7 +235,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
     return fail(ErrorCode::incomplete,
                 directory +
                     ": cannot found a cluster without a current snapshot; start the node without [cluster], run "
-                    "`lockstep snapshot take`, and try again");
+                    "`lockstep cluster snapshot`, and try again");
   const std::vector<std::byte> membership = cluster::encode(members);
   const RecordHeader record{.kind = RecordKind::membership};
   // An earlier attempt may have stopped after it had appended the membership.
@@ -443,7 +443,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
     log(LogLevel::warning, "node", "{}: starting the trusted build although its results differ: {}", config.data,
         trial.error().message);
     // Startup replays the journal again after this trial. If a hash differs then too, this member stops executing
-    // batches until `cluster unfence` is run.
+    // batches until `recover unfence` is run.
     return {};
   }
   if (!trial)
@@ -462,7 +462,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   if (trial->verified_handlers == 0)
     log(LogLevel::warning, "node",
         "{0}: no handler has run since the snapshot of batch {1}, so the check compared no results; to compare earlier "
-        "ones, run `replay verify --data {0}` with this build",
+        "ones, run `verify --data {0}` with this build",
         config.data, plan.start.position.index);
   if (trial->verified_index < plan.journal_end.index && tail_index == 0)
     log(LogLevel::warning, "node", "{}: executing batches {} to {} without verification, because {}", config.data,
@@ -578,7 +578,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   if (releases.is_superseded() && env.is_member())
     return fail(ErrorCode::incompatible,
                 fmt::format("{0}: the cluster has upgraded from release {1}, but this member is halted and cannot "
-                            "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
+                            "migrate; run `lockstep recover unfence --data {0}` and restart it, or replace it",
                             config.data, preflight.genesis.release));
   return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }

@@ -114,8 +114,9 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
     log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash{}",
         fmt::to_string(describe_invocation(env_.application, each)),
         each.id.is_valid()
-            ? fmt::format("; if it keeps happening there, stop {} and run: lockstep skip {} --data {} --confirm",
-                          env_.is_member() ? "every member" : "the node", each.id.text(), config_.data)
+            ? fmt::format(
+                  "; if it keeps happening there, stop {} and run: lockstep recover skip {} --data {} --confirm",
+                  env_.is_member() ? "every member" : "the node", each.id.text(), config_.data)
             : "");
   return {};
 }
@@ -226,13 +227,13 @@ void StateMachine::log_halt() const {
       fmt::to_string(describe_invocation(env_.application, invocation, true, halted_before_->string_key)), outlook,
       env_.is_member()
           ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
-                        "leave all members running and run: lockstep skip {} --admin {}",
+                        "leave all members running and run: lockstep recover skip {} --admin {}",
                         invocation.id.text(), admin)
-          : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
+          : fmt::format("Stop the node, then either start a fixed program or run: lockstep recover skip {} --data {}",
                         invocation.id.text(), config_.data));
   if (invocation.kind == InvocationKind::timer)
     log(LogLevel::warning, "node",
-        "a skipped timer waits for `lockstep resolve`, but a periodic one first tries its next deadline");
+        "a skipped timer waits for `lockstep recover resolve`, but a periodic one first tries its next deadline");
 }
 
 std::vector<Skip> StateMachine::recent_skips() const {
@@ -399,7 +400,7 @@ void StateMachine::rebuild_objects(const ReplayPlan& plan, const Checkpoint& sta
     uses_kept_objects_ = true;
     log(LogLevel::error, "node",
         "{0}: {1}. Continuing from the save that the node made when it stopped. A crash could change results, so find "
-        "the cause with `{2} replay verify --checked --data {0}`, and upgrade to its fix",
+        "the cause with `{2} verify --checked --data {0}`, and upgrade to its fix",
         config_.data, difference, program_invocation_name);
   }
   // The pause of an upgrade includes the constructions, so that no unreported stall follows it.
@@ -496,7 +497,7 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
   if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
     log(LogLevel::error, "node",
         "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
-        "that the node had. A crash could change later results, so find the cause with `{3} replay verify --matrix "
+        "that the node had. A crash could change later results, so find the cause with `{3} verify --matrix "
         "--data "
         "{0}`, "
         "and upgrade to its fix",
@@ -515,7 +516,7 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
         ErrorCode::diverged,
         fmt::format(
             "{0}: the replay differs from this node's own hash log: {1}. If the node's environment has changed, "
-            "restore that. Otherwise run: {2} cluster unfence --data {0}",
+            "restore that. Otherwise run: {2} recover unfence --data {0}",
             config_.data, difference.message, program_invocation_name));
   }
   // These two read crash_markers_, which restore() replaces.
@@ -546,7 +547,7 @@ Result<void> StateMachine::open_fenced(const JournalPosition& end, const Executi
   note_recorded(recorded);
   if (fence_->next == cluster::Fence::Next::fetch)
     log(LogLevel::warning, "cluster",
-        "{}: this member is fenced until it has the leader's state; if no member serves, run `lockstep cluster unfence "
+        "{}: this member is fenced until it has the leader's state; if no member serves, run `lockstep recover unfence "
         "--admin ADDRESSES`",
         config_.data);
   else
@@ -643,7 +644,7 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool
   if (pool.executed_by_all() == last && pool.header(last).index == last && last != hash_log_->last_index()) {
     const Checkpoint end = execution_->end(pool.header(last));
     HashEntry entry = hash_entry(end, HashKind::closing, durable_index >= last);
-    // No peer has a hash of this batch, so `cluster unfence` will doubt the replies since the last checkpoint.
+    // No peer has a hash of this batch, so `recover unfence` will doubt the replies since the last checkpoint.
     if (has_diverged && checkpoints_->is_served(last)) entry.flags |= hash_entry_served;
     LOCKSTEP_TRY(hash_log_->append(entry));
   }

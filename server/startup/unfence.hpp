@@ -38,7 +38,7 @@ struct Unfenced {
   std::string bundle = {};  ///< Path of the bundle of a confirmed break.
 };
 
-/// Implements `cluster unfence --data`. Fails if the directory is in use, if there is nothing to do, or if a member may
+/// Implements `recover unfence --data`. Fails if the directory is in use, if there is nothing to do, or if a member may
 /// have the only copy of results that clients have seen.
 [[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory, const UnfenceOptions& options = {});
 

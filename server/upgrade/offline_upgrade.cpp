@@ -75,7 +75,7 @@ class OfflineUpgrader {
     if (!current) {
       if (const auto first = read_genesis(disk_, data_); !first && first.error().code == ErrorCode::incompatible)
         return std::unexpected(first.error());
-      return fail(ErrorCode::incomplete, data_ + ": the journal is empty or unreadable; run `journal verify`");
+      return fail(ErrorCode::incomplete, data_ + ": the journal is empty or unreadable; run `verify --files`");
     }
     if (config_.seed != 0 && config_.seed != current->cluster_seed)
       return fail(ErrorCode::incompatible, "an upgrade cannot change [genesis] seed; remove the key");
@@ -129,16 +129,17 @@ class OfflineUpgrader {
     if (!state && state.error().code != ErrorCode::io)
       reason = fmt::format("a file is unusable ({})", state.error().message);
     if (is_halted_)
-      return fail(ErrorCode::incomplete,
-                  data_ +
-                      ": cannot upgrade, because the node has halted at a handler that keeps crashing; either run "
-                      "`lockstep skip` and start the node, or start it with a build that fixes only the crash; then "
-                      "stop the node and run this command again");
+      return fail(
+          ErrorCode::incomplete,
+          data_ +
+              ": cannot upgrade, because the node has halted at a handler that keeps crashing; either run "
+              "`lockstep recover skip` and start the node, or start it with a build that fixes only the crash; then "
+              "stop the node and run this command again");
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: the state after batch {} was not saved, because {}. Only release {} can compute that "
                             "state. Run `serve` on the directory with build {} or with a new build of the same source, "
                             "stop the node with SIGTERM, and run this command again. If `serve` reports that its "
-                            "replay differs, run `cluster unfence --data` with that build instead",
+                            "replay differs, run `recover unfence --data` with that build instead",
                             data_, end_.index, reason, record_.from.release,
                             std::bit_cast<cluster::BuildId>(record_.old_build).text()));
   }

@@ -55,10 +55,11 @@ void UpgradeCoordinator::check_exclusions() {
     const bool is_excluded = unknown.erase(each.id) != 0;
     if (each.is_voter) margin += is_excluded ? -1 : 1;
   }
-  if (!unknown.empty()) abandon(fmt::format("--without names node {}, which is not a member", *unknown.begin()));
-  if (margin <= 0) abandon("--without must leave a majority of the voters");
+  if (!unknown.empty())
+    abandon(fmt::format("--without-members names node {}, which is not a member", *unknown.begin()));
+  if (margin <= 0) abandon("--without-members must leave a majority of the voters");
   if (request_.without.contains(group_.self()))
-    abandon("--without names the leader; run `lockstep cluster transfer` first");
+    abandon("--without-members names the leader; run `lockstep cluster transfer` first");
 }
 
 void UpgradeCoordinator::abandon(std::string reason) {
@@ -117,7 +118,7 @@ bool UpgradeCoordinator::has_all_reports() {
     has_all = false;
     are_connected = are_connected && each.is_connected;
     if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
-      abandon(fmt::format("node {0} is unreachable; start it, or pass --without {0}", each.id));
+      abandon(fmt::format("node {0} is unreachable; start it, or pass --without-members {0}", each.id));
     if (now_ns_ >= deadline_ns_)
       abandon(fmt::format("node {} did not finish the {}",
                           is_frozen() || reports_.contains(each.id) ? each.id : rehearsing_member(),
@@ -158,7 +159,8 @@ void UpgradeCoordinator::check_plan() {
   if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
   progress_.expected_pause_ms = longest_pause_ms();
   progress_.plan = reports_.begin()->second.record.reason;
-  check_exclusions();  // Validate --without again, because the membership may have changed during the trial migration.
+  check_exclusions();  // Validate --without-members again, because the membership may have changed during the trial
+                       // migration.
   if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
     abandon(
         fmt::format("the expected pause of {} ms exceeds --max-pause; pass --max-pause {}, and give clients a longer "

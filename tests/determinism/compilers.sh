@@ -10,9 +10,9 @@ source "$(dirname "$0")/support.sh"
 bank=$1/examples/bank/bank; shift
 start_node capture "$bank" --data "$work/data"
 node=$node_pid
-"$bank" bench --connect "$(address capture listen)" --requests 60000 >/dev/null
+"$bank" bench --connect "$(address capture listen)" --count 60000 >/dev/null
 stop_node "$node"
-"$bank" replay verify --data "$work/data" >/dev/null || die "the capturing build cannot replay its own journal"
+"$bank" verify --data "$work/data" >/dev/null || die "the capturing build cannot replay its own journal"
 
 expected=
 for build in "$@"; do

@@ -10,9 +10,9 @@ build=$(readlink -f "${1:?usage: floats.sh BUILD [PROBE]}")
 
 particles=$build/tests/determinism/particles
 start_node capture "$particles" --data "$work/data"
-"$particles" bench --connect "$(address capture listen)" --requests 5000 >/dev/null
+"$particles" bench --connect "$(address capture listen)" --count 5000 >/dev/null
 stop_node "$node_pid"
-expected=$("$particles" replay verify --data "$work/data" --json) || die "particles cannot replay its own journal"
+expected=$("$particles" verify --data "$work/data" --json) || die "particles cannot replay its own journal"
 grep -q 'does not fit in the integer' "$work/capture.log" || die "no conversion trapped"
 
 if [[ $# == 2 ]]; then
@@ -26,6 +26,6 @@ fi
 read -ra sdk < <(pkg-config --cflags --libs "$(find "$build/tests/programs/sdk" -name lockstep.pc)")
 for compiler in 'g++ -O0' 'clang++-19 -O2'; do
   $compiler -std=c++23 -I"$build/tests/determinism" "$here/particles.cpp" "${sdk[@]}" -o "$work/other"
-  "$work/other" replay verify --data "$work/data" >"$work/report" || die "$compiler: $(cat "$work/report")"
+  "$work/other" verify --data "$work/data" >"$work/report" || die "$compiler: $(cat "$work/report")"
   echo "floating point is equal with $compiler"
 done

@@ -57,7 +57,7 @@ def record(work, name, causes, rounds=4):
 
 
 def matrix(program, data, *arguments, status):
-    report = run_json(program, "replay", "verify", "--matrix", "--data", data, *arguments, status=status)
+    report = run_json(program, "verify", "--replay", "--matrix", "--data", data, *arguments, status=status)
     return {variation["name"]: variation for variation in report["variations"]}
 
 
@@ -86,8 +86,8 @@ def test_each_variation_names_its_causes(work):
 
 def test_builds_agree_on_a_null_dereference_or_the_matrix_reports_it(work):
     data = record(work, "null", ["UnusedNull"])
-    assert run_json(corpus, "replay", "verify", "--data", data)["traps"] == 4
-    if capture(second, "replay", "verify", "--data", data).returncode != 0:
+    assert run_json(corpus, "verify", "--replay", "--data", data)["traps"] == 4
+    if capture(second, "verify", "--replay", "--data", data).returncode != 0:
         assert by_cause(matrix(corpus, data, "--with", second, *only("build"), status=1)["build"]).keys() == {
             "UnusedNull"
         }
@@ -96,7 +96,7 @@ def test_builds_agree_on_a_null_dereference_or_the_matrix_reports_it(work):
 def test_deterministic_programs_give_no_finding(work):
     data = record(work, "clean", DETERMINISTIC)
     assert matrix(corpus, data, "--with", second, status=0).keys() == {"node", *VARIATIONS}
-    run(corpus, "replay", "verify", "--checked", "--data", data, "--log", f"{work}/log")
+    run(corpus, "verify", "--replay", "--checked", "--data", data, "--log", f"{work}/log")
     run(corpus, "replay", "diff", "--data", data, "--with", second)
     for program in examples:
         data = f"{work}/{Path(program).name}"
@@ -120,7 +120,7 @@ def test_checked_mode_prints_a_backtrace(work):
         run(corpus, "kit", cause)
     fails(1, ["corpus.UninitialisedStack"], corpus, "kit", "UninitialisedStack")
     data = record(work, "checked", ["Control", "CycleCounter"])
-    call = run_json(second, "replay", "verify", "--checked", "--executors", "2", "--data", data, status=1)[
+    call = run_json(second, "verify", "--replay", "--checked", "--executors", "2", "--data", data, status=1)[
         "forbidden_call"
     ]
     assert call["actor"] == "corpus.Actor/1" and "causes.cpp:" in call["backtrace"][0], call
@@ -144,9 +144,9 @@ def test_a_variation_that_fails_is_not_equal(work):
     ]:
         assert reason in matrix(corpus, data, *only("build"), "--with", other, status=5)["build"]["reason"]
         fails(status, [reason], corpus, "replay", "diff", "--data", data, "--with", other)
-    fails(2, ["heap-order"], corpus, "replay", "verify", "--matrix", "--skip", "heap", "--data", data)
-    fails(2, ["omits every"], corpus, "replay", "verify", "--matrix", "--skip", ",".join(VARIATIONS), "--data", data)
-    fails(2, ["--matrix"], corpus, "replay", "verify", "--with", second, "--data", data)
+    fails(2, ["heap-order"], corpus, "verify", "--replay", "--matrix", "--skip", "heap", "--data", data)
+    fails(2, ["omits every"], corpus, "verify", "--replay", "--matrix", "--skip", ",".join(VARIATIONS), "--data", data)
+    fails(2, ["--matrix"], corpus, "verify", "--replay", "--with", second, "--data", data)
 
 
 def test_diff_lists_replies_and_fields(work):
@@ -161,7 +161,7 @@ def test_diff_lists_replies_and_fields(work):
 
 
 def test_lint_names_the_remaining_causes():
-    findings = run_json(corpus, "lint", status=1)["findings"]
+    findings = run_json(corpus, "dev", "lint", status=1)["findings"]
     found = {(handler.rpartition(".")[2], finding["rule"]) for finding in findings for handler in finding["handlers"]}
     assert LINT_RULES.items() <= found, found
 

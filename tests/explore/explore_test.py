@@ -44,7 +44,7 @@ broker, tickets, faulty = map(planted, ("broker", "tickets", "faulty"))
 def explore(program, *arguments, runs=20_000, status=0):
     """Has no time limit, because the number of runs that a bug needs differs between builds."""
     done = subprocess.run(
-        [program, "explore", "--seed", "1", "--runs", str(runs), "--json", *arguments], capture_output=True
+        [program, "dev", "explore", "--seed", "1", "--runs", str(runs), "--json", *arguments], capture_output=True
     )
     assert done.returncode == status, done
     return json.loads(done.stdout)
@@ -58,9 +58,9 @@ def test_a_planted_bug_is_found_shrunk_and_saved(bug, rounds):
     program, title = planted(bugs[bug][0]), bugs[bug][1]
     failure = explore(program, status=1)["failure"]
     assert title in failure["title"] and failure["requests"] <= 10 and failure["reproduced"], failure
-    run(program, "replay", "verify", "--data", failure["data"])
+    run(program, "verify", "--replay", "--data", failure["data"])
     if failure["kind"] == "invariant":
-        fails(1, [title], program, "replay", "check", "--data", failure["data"])
+        fails(1, [title], program, "verify", "--invariants", "--data", failure["data"])
 
 
 @pytest.mark.parametrize("name", sorted({name for name, _ in bugs.values()}))
@@ -127,6 +127,7 @@ def test_a_vacuous_search_does_not_pass():
         5,
         ["INCOMPLETE: no request succeeded", "NOT REACHED: Faulty::on(faulty.Poke) never succeeded"],
         faulty,
+        "dev",
         "explore",
         "--runs",
         "64",
@@ -135,7 +136,7 @@ def test_a_vacuous_search_does_not_pass():
     assert explore(faulty, "--skip", "failed-calls", runs=300)["not_reached"] == [
         "Faulty::failed(faulty.Ask) never ran"
     ]
-    last_line = run(faulty, "explore", "--skip", "failed-calls", "--runs", "300").splitlines()[-1]
+    last_line = run(faulty, "dev", "explore", "--skip", "failed-calls", "--runs", "300").splitlines()[-1]
     assert last_line.endswith("but it did not reach Faulty::failed(faulty.Ask)"), last_line
     explore(faulty, "--skip", "failed-calls", "--strict", runs=300, status=5)
     explore(faulty, "--strict", runs=600)
@@ -149,9 +150,9 @@ def test_a_search_starts_from_a_snapshot_and_history_is_checked():
     with serve(broker, "data") as node:
         send("broker.Place", '{"order": 5550123, "price": 7, "quantity": 9}')
         node.stop()
-    assert run_json(broker, "replay", "check", "--data", "data")["verdict"] == "holds"
+    assert run_json(broker, "verify", "--invariants", "--data", "data")["verdict"] == "holds"
     failure = explore(broker, "--snapshot", glob.glob("data/*.snp")[0], status=1)["failure"]
-    fails(1, ["credit is conserved"], broker, "replay", "check", "--data", failure["data"])
+    fails(1, ["credit is conserved"], broker, "verify", "--invariants", "--data", failure["data"])
 
     with serve(broker, "data") as node:
         send("broker.Amend", '{"order": 5550123, "quantity": 0}')
@@ -160,14 +161,24 @@ def test_a_search_starts_from_a_snapshot_and_history_is_checked():
         node.stop()
     amended = run_json(broker, "journal", "dump", "data", "--type", "Amend")["seq"]
     for every in "1", "7":
-        fails(1, [f"is broken first by seq {amended}:"], broker, "replay", "check", "--data", "data", "--every", every)
-    report = run_json(broker, "replay", "check", "--data", "data", status=1)
+        fails(
+            1,
+            [f"is broken first by seq {amended}:"],
+            broker,
+            "verify",
+            "--invariants",
+            "--data",
+            "data",
+            "--every",
+            every,
+        )
+    report = run_json(broker, "verify", "--invariants", "--data", "data", status=1)
     violation = report["violation"]
     assert (report["verdict"], violation["invariant"], violation["seq"]) == ("broken", "credit is conserved", amended)
     assert (violation["actor"], violation["idle"], violation["at_start"]) == ("broker.Trader/987654321", False, False)
     assert violation["invocation"].startswith(f"{violation['batch']}."), violation
-    run(broker, "replay", "check", "--data", "data", "--to", str(amended - 1))
-    fails(2, ["invariants"], kv, "replay", "check", "--data", "data")
+    run(broker, "verify", "--invariants", "--data", "data", "--to", str(amended - 1))
+    fails(2, ["invariants"], kv, "verify", "--invariants", "--data", "data")
 
 
 def test_a_search_keeps_files_that_it_did_not_save():
@@ -175,14 +186,14 @@ def test_a_search_keeps_files_that_it_did_not_save():
     os.makedirs("explore/1")
     notes = Path("explore/1/notes.txt")
     notes.write_text("mine")
-    search = faulty, "explore", "--seed", "1", "--runs", "300"
+    search = faulty, "dev", "explore", "--seed", "1", "--runs", "300"
     fails(2, ["explore/1 exists and is not a failure"], *search)
     fails(7, [f"cannot write to the directory {notes}"], *search, "--out", str(notes))
     assert os.listdir("explore/1") == ["notes.txt"] and notes.read_text() == "mine"
 
 
 def test_a_signal_ends_the_search_with_a_report():
-    with Process(broker, "explore", "--seconds", "1000") as search:
+    with Process(broker, "dev", "explore", "--seconds", "1000") as search:
         children = Path(f"/proc/{search.process.pid}/task/{search.process.pid}/children")
         seen = set()
         wait_until("many runs have started", lambda: seen.update(children.read_text().split()) or len(seen) > 20)

@@ -128,7 +128,7 @@ def fill(node, all_nodes):
         sessions[taken] = {"session": session.hex(), "reply": reply}
         if taken == TAKEN[0]:
             for each in all_nodes:
-                run(tool, "snapshot", "take", each.addresses["admin"])
+                run(tool, "cluster", "snapshot", each.addresses["admin"])
     return {
         "sessions": sessions,
         "lottery": audit(node)["lottery"],
@@ -218,7 +218,7 @@ def same_execution_version(recorded):
 
 def check_files(data):
     """Checks each file by itself, because a node would silently do without a corrupt snapshot."""
-    run(tool, "journal", "verify", data)
+    run(tool, "verify", "--files", data)
 
 
 def check_clients(node, recorded):
@@ -236,8 +236,8 @@ def check_clients(node, recorded):
 def test_replay_gives_the_recorded_hashes(work):
     data = f"{work}/standalone"
     check_files(data)
-    run(depot, "replay", "verify", "--data", data, "--executors", "3")  # Starts at batch 1.
-    run(depot, "replay", "verify", "--data", data, "--from", "end")  # Starts at the snapshot.
+    run(depot, "verify", "--replay", "--data", data, "--executors", "3")  # Starts at batch 1.
+    run(depot, "verify", "--replay", "--data", data, "--from", "end")  # Starts at the snapshot.
 
 
 @pytest.mark.usefixtures("same_execution_version")
@@ -279,12 +279,12 @@ def test_backup_restores_at_its_snapshot_and_upgrades(work, recorded):
     run("tar", "-C", work, "-xzf", str(HERE / recorded["written_by"]["version"] / "backup.tar.gz"))
     backup, data, env = f"{work}/backup", f"{work}/restored", clock_at(work, 3600)
     if recorded["written_by"]["execution_version"] == OWN["execution_version"]:
-        run(depot, "backup", "verify", backup)
+        run(depot, "verify", backup)
     else:
         fails(4, ["execution version", "Use the executable of release 1"], depot, "restore", backup, "--data", data)
-    run(tool, "journal", "cut", backup, "--range=-1..end", "-o", f"{work}/cut")
+    run(tool, "journal", "cut", backup, "-1..end", "-o", f"{work}/cut")
     (snapshot,) = Path(work, "cut").glob("snap-*.snp")
-    run(tool, "snapshot", "restore", str(snapshot), "--data", data)
+    run(tool, "restore", str(snapshot), "--data", data)
     changed_limit = write_config(f"{work}/upgrade.toml", {"genesis.checkpoint_interval": 32})
     run("env", *map("=".join, env.items()), depot, "upgrade", "--data", data, "--config", changed_limit)
     with serve(depot, data, settings=HTTP, env=env) as node:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs `backup run`, and starts a cluster from a restored directory."""
+"""Runs `backup`, and starts a cluster from a restored directory."""
 
 import re
 import shutil
@@ -10,25 +10,25 @@ from support import run_json
 
 
 class BackupRun(Process):
-    """Runs `backup run` for the nodes with the admin addresses `admins`."""
+    """Runs `backup` for the nodes with the admin addresses `admins`."""
 
-    def __init__(self, program, admins, location, *options, **more):
-        self.program, self.location = program, location
-        super().__init__(program, "backup", "run", "--admin", ",".join(admins), "--to", location, *options, **more)
+    def __init__(self, program, admins, location, *options, command=("backup",), **more):
+        self.location = location
+        super().__init__(program, *command, location, "--admin", ",".join(admins), *options, **more)
 
     def wait_for_seq(self, seq):
         """Waits until the backup can restore up to `seq`."""
-        self.wait(f"the backup has seq {seq}", lambda: restorable_seq(self.program, self.location) >= seq)
+        self.wait(f"the backup has seq {seq}", lambda: restorable_seq(lockstep, self.location) >= seq)
 
 
 def restorable_seq(program, location):
     """Returns the last seq that the backup can restore, or -1."""
-    status = capture(program, "backup", "status", location).stdout
+    status = capture(program, "info", location).stdout
     return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1)
 
 
 def end_of(program, data):
-    return run_json(program, "journal", "info", "--quick", data)["positions"]["last"]
+    return run_json(program, "info", "--quick", data)["positions"]["last"]
 
 
 def back_up(node, data="data", location="backup"):

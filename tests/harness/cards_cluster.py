@@ -30,7 +30,7 @@ def start(cluster, environments):
 
 def send_event(leader, event, requests=2000, status=0):
     """Sends purchases, with one special request among them (see cards/cards.cpp)."""
-    capture("env", f"EVENT={event}", *leader.client_command("bench"), "--requests", str(requests), status=status)
+    capture("env", f"EVENT={event}", *leader.client_command("bench"), "--count", str(requests), status=status)
 
 
 def wait_bundle(cluster, i):

@@ -240,7 +240,6 @@ class Cluster:
     def add_voter(self, i, node_id, address=None):
         self.join(i, node_id, address)
         self.change("add", node_id, self.peers[i])
-        self.change("promote", node_id)
 
     # Observation.
 
@@ -319,14 +318,22 @@ class Cluster:
         directories = [self.data(i) for i in self.running()]
 
         def comparable():
-            return capture(self.tool, "hash", "compare", *directories).returncode != 5
+            return capture(self.tool, "cluster", "compare", *directories).returncode != 5
 
         self.wait("the members have a checkpoint in common", lambda: comparable() or self.request_checkpoint())
         self.stop()
-        run(self.tool, "hash", "compare", *directories)
+        run(self.tool, "cluster", "compare", *directories)
         for executors, data in enumerate(directories, 1):
             # Some tests leave a corrupt snapshot, which gives a nonzero exit status although the journal is valid.
-            verified = capture(self.tool, "journal", "verify", data, "--json")
+            verified = capture(self.tool, "verify", "--files", data, "--json")
             assert json.loads(verified.stdout or "{}").get("valid"), verified
             if replay:
-                run(self.program, "replay", "verify", "--data", data, "--executors", str(min(executors, max_executors)))
+                run(
+                    self.program,
+                    "verify",
+                    "--replay",
+                    "--data",
+                    data,
+                    "--executors",
+                    str(min(executors, max_executors)),
+                )

@@ -36,7 +36,7 @@ class Ledger(Cluster):
         return [self.tool, "upgrade", str(release), "--admin", ",".join(self.admins()), *options, *patience]
 
     def verify_command(self, i):
-        return [f"{self.programs}/ledger-3", "replay", "verify", "--data", self.data(i), "--releases", self.releases]
+        return [f"{self.programs}/ledger-3", "verify", "--replay", "--data", self.data(i), "--releases", self.releases]
 
     def redis(self):
         return Redis(self.nodes[self.leader()].port("resp"))

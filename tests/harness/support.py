@@ -132,9 +132,10 @@ def send_request(node, actor, message, fields, status=0):
     capture(*node.client_command("send", actor, message, json.dumps(fields)), status=status)
 
 
-def load(node, requests, *arguments):
-    """Runs the `bench` command of the node's program, and requires a reply to every request."""
-    report = run_json(*node.client_command("bench"), "--requests", str(requests), *arguments)
+def load(node, requests, *arguments, count_flag="--count"):
+    """Runs the `bench` command of the node's program, and requires a reply to every request. Version 0.5 has another
+    name for `count_flag`."""
+    report = run_json(*node.client_command("bench"), count_flag, str(requests), *arguments)
     assert report["replied"] == requests and report["lost"] == 0, report
     return report
 
@@ -144,7 +145,7 @@ def wait_idle_checkpoint(node):
     The test must use the fixture `idle_checkpoints`."""
 
     def is_hashed():
-        done = capture(node.process.args[0], "hash", "compare", "--last=1", "--json", node.addresses["admin"])
+        done = capture(node.process.args[0], "cluster", "compare", "--last=1", "--json", node.addresses["admin"])
         return (
             done.returncode == 0 and json.loads(done.stdout)["checkpoints"][0]["batch"] == node.status()["batch_sealed"]
         )

@@ -46,7 +46,7 @@ inline MemoryDisk node_disk_from(const std::string& directory) {
   return disk;
 }
 
-/// Returns what `cluster unfence --admin` uses to reach the members.
+/// Returns what `recover unfence --admin` uses to reach the members.
 inline Unfencer unfencer_of(SimulatedMembers& members) {
   return {members.size(), [&members](std::size_t address, const UnfenceParameters& parameters) -> Result<std::string> {
             const auto member = static_cast<std::uint32_t>(address);

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Makes the offices of one group nondeterministic or flips a bit of one member, restarts the members, and runs
-/// `cluster unfence` as an operator would. The oracle: each reply continues the history of all earlier replies, except
+/// `recover unfence` as an operator would. The oracle: each reply continues the history of all earlier replies, except
 /// for those that a confirmed break has named by then. Every reply that follows from a flipped bit must be among those.
 ///
 /// Only a hash can reveal a changed result, so no fault strikes between a nondeterministic request and its checkpoint.

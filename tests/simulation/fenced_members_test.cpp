@@ -136,7 +136,7 @@ struct Roles {
   std::uint32_t follower = 0;
 };
 
-TEST_CASE("a member whose state differs still counts toward the quorum and recovers after `cluster unfence`") {
+TEST_CASE("a member whose state differs still counts toward the quorum and recovers after `recover unfence`") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     BiasedCluster cluster(seed, seed > 2 ? 30'000 : 0);
@@ -166,7 +166,7 @@ TEST_CASE("a member whose state differs still counts toward the quorum and recov
   }
 }
 
-TEST_CASE("a member whose state still differs after `cluster unfence` is taken out of service again") {
+TEST_CASE("a member whose state still differs after `recover unfence` is taken out of service again") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
@@ -425,7 +425,7 @@ TEST_CASE("the cluster stops if two members disagree on the state while the thir
   CHECK(cluster.plan().source.reason.contains("no majority of members agreed on the state"));
 }
 
-TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
+TEST_CASE("`recover unfence` is crash-safe and can be retried") {
   BiasedCluster cluster(3, 30'000);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;

@@ -6,6 +6,7 @@
 #include <fstream>
 #include <memory>
 #include <random>
+#include <utility>
 
 #include "backup/agent.hpp"
 #include "backup/backup.hpp"
@@ -25,6 +26,7 @@
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_options.hpp"
@@ -32,15 +34,14 @@
 namespace lockstep {
 namespace {
 
-constexpr const char* location_help = "Directory or rclone remote of the backup, such as s3:bucket/bank";
-
 struct BackupRunOptions : BackupPolicy {
   std::vector<std::string> admins;
   std::string location;
 };
 
-Result<ExitCode> run_backup(const BackupRunOptions& options) {
+Result<ExitCode> run_backup(BackupRunOptions options) {
   const StopSignals signals;
+  options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
   const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
   const auto store = BackupStore::at(options.location);
   SystemClock clock;
@@ -62,35 +63,21 @@ Result<ExitCode> run_backup(const BackupRunOptions& options) {
   return exit_within_a_second(agent.outcome()->has_value() ? ExitCode::success : report(agent.outcome()->error()));
 }
 
-void add_backup_run(cli::Command group) {
-  auto own = std::make_shared<BackupRunOptions>();
-  cli::Command command =
-      group.add("run", "Copy a cluster's history continuously", [own] { return conclude(run_backup(*own)); });
-  add_admin_list(command, &own->admins, "Admin addresses of all members").required();
-  command.text("--to", &own->location, location_help).required();
-  command.rate("--keep-days", &own->keep_days,
-               "Remove what is not needed to restore the last N days (default: keep all)");
-  add_backup_token_options(command);
-}
-
-/// `backup status` and `backup verify`.
+/// `info` and `verify`, for a backup.
 class BackupCheck {
  public:
-  explicit BackupCheck(const Application* application) : application_(application) {}
-
-  std::string location;
-  std::string releases;
-  bool json = false;
+  BackupCheck(std::string location, std::string releases, bool json)
+      : location_(std::move(location)), releases_(std::move(releases)), json_(json) {}
 
   Result<ExitCode> status() {
-    const auto store = BackupStore::at(location);
+    const auto store = BackupStore::at(location_);
     Backup backup = LOCKSTEP_TRY(open(*store));
     return finish("lockstep.backup.status/1", describe(backup));
   }
 
-  Result<ExitCode> verify() {
+  Result<ExitCode> verify(const Application* application, BackupChecks checks) {
     const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
-    const auto store = BackupStore::at(location);
+    const auto store = BackupStore::at(location_);
     std::optional<Progress> progress;
     Backup backup = LOCKSTEP_TRY(open(*store, scratch.path() + "/objects", [&](std::uint64_t bytes) {
       if (progress) progress->update(bytes);
@@ -99,7 +86,13 @@ class BackupCheck {
     LOCKSTEP_TRY(backup.check(backup.objects()));
     progress.reset();
     const ExitCode listed = describe(backup);
-    if (application_ == nullptr) {
+    if (checks == BackupChecks::files) {
+      say("{}", listed == ExitCode::success   ? "ok: all objects are intact"
+                : listed == ExitCode::corrupt ? "CORRUPT"
+                                              : "NOT VERIFIED");
+      return finish("lockstep.backup.status/1", listed);
+    }
+    if (application == nullptr) {
       note("incomplete",
            "the objects were read, but a replay needs actor code; run this command with your application's executable");
     } else {
@@ -129,12 +122,12 @@ class BackupCheck {
 
   template <class... Args>
   void say(fmt::format_string<Args...> format, Args&&... args) const {
-    if (!json) fmt::print("{}\n", with_backup_locations(fmt::format(format, std::forward<Args>(args)...)));
+    if (!json_) fmt::print("{}\n", with_backup_locations(fmt::format(format, std::forward<Args>(args)...)));
   }
 
   ExitCode finish(const char* schema, ExitCode code) {
     out_["schema"] = schema;
-    if (json) print_json_line(out_);
+    if (json_) print_json_line(out_);
     return code;
   }
 
@@ -144,14 +137,14 @@ class BackupCheck {
     // A listing that overlaps a merge may lack both the small logs and the large one.
     if (std::ranges::any_of(backup.holes(), &Backup::Hole::is_missing)) LOCKSTEP_TRY(backup.refresh());
     if (!backup.objects().empty()) return backup;
-    return fail(ErrorCode::incomplete, fmt::format("{} holds no backup; `backup run` creates one", location));
+    return fail(ErrorCode::incomplete, fmt::format("{} holds no backup; `lockstep backup` creates one", location_));
   }
 
   /// Reports what the listing and the known damage show.
   ExitCode describe(const Backup& backup) {
     const auto list = nlohmann::json::array();
     const double age_s = static_cast<double>(SystemClock{}.real_ns() - backup.end().time_ns) / 1e9;
-    out_ = {{"location", location},
+    out_ = {{"location", location_},
             {"objects", backup.objects().size()},
             {"bytes", total_bytes(backup)},
             {"end", backup.end()},
@@ -163,7 +156,7 @@ class BackupCheck {
             {"damaged", list}};
     for (const BackupObject& each : backup.objects())
       if (each.is_intact(BackupObject::Kind::snapshot)) out_["snapshots"].push_back(each.last);
-    say("backup     {}   {}, including {}   {} bytes", location, pluralize(backup.objects().size(), "object"),
+    say("backup     {}   {}, including {}   {} bytes", location_, pluralize(backup.objects().size(), "object"),
         pluralize(out_["snapshots"].size(), "snapshot"), with_separators(total_bytes(backup)));
     say("end        seq {}, {:.1f} s ago", backup.end().seq, age_s);
     if (age_s < -60) say("note       the end is in the future; check the clocks of this host and of the members");
@@ -183,7 +176,7 @@ class BackupCheck {
     }
     const bool reaches_end = !ranges.empty() && ranges.back().last.batch == backup.end().batch;
     if (!reaches_end)
-      say("INCOMPLETE no snapshot leads to the end; `backup run` stores one when the members have taken one");
+      say("INCOMPLETE no snapshot leads to the end; `lockstep backup` stores one when the members have taken one");
     if (!out_["missing"].empty() || !out_["damaged"].empty()) return ExitCode::corrupt;
     return reaches_end ? ExitCode::success : ExitCode::incomplete;
   }
@@ -203,7 +196,7 @@ class BackupCheck {
           each.last.batch <= range.last.batch)
         starts.push_back(each.last);
     const std::string data = scratch + "/data";
-    if (with_backup_locations(data) == data) register_backup_copy(location, data);
+    if (with_backup_locations(data) == data) register_backup_copy(location_, data);
     nlohmann::json previous;
     for (std::size_t i = 0; i != starts.size(); ++i) {
       const Position& first = starts[i];
@@ -214,7 +207,8 @@ class BackupCheck {
       PosixDisk disk;
       if (const HistoryBreak found = LOCKSTEP_TRY(find_break(disk, data, first.batch + 1)); found.exists()) {
         LOCKSTEP_TRY(replay_up_to_break(found, first, scratch));
-        if (i + 1 == starts.size()) note("incomplete", "no snapshot follows the break yet; `backup run` stores one");
+        if (i + 1 == starts.size())
+          note("incomplete", "no snapshot follows the break yet; `lockstep backup` stores one");
         previous = nullptr;
         continue;
       }
@@ -259,8 +253,8 @@ class BackupCheck {
 
   Result<nlohmann::json> run_replay(const std::string& scratch, std::vector<std::string> arguments = {}) const {
     const std::string output = scratch + "/result.json";
-    arguments.insert(arguments.begin(), {"replay", "verify", "--json", "--data", scratch + "/data"});
-    if (!releases.empty()) arguments.insert(arguments.end(), {"--releases", releases});
+    arguments.insert(arguments.begin(), {"verify", "--replay", "--json", "--data", scratch + "/data"});
+    if (!releases_.empty()) arguments.insert(arguments.end(), {"--releases", releases_});
     const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
     LOCKSTEP_TRY(own.run(std::move(arguments), output));
     const auto result = parse_json_file(output);
@@ -277,14 +271,17 @@ class BackupCheck {
     return {};
   }
 
-  const Application* application_;
+  const std::string location_;
+  const std::string releases_;
+  const bool json_;
   nlohmann::json out_;
   ExitCode replayed_ = ExitCode::success;
 };
 
 struct RestoreCommand {
-  const Application& application;
+  const Application* application;
   std::string source = {};
+  std::string journal = {};
   std::string data = {};
   std::string before = {};
   std::vector<std::string> without = {};
@@ -326,7 +323,22 @@ struct RestoreCommand {
     return lock;
   }
 
+  Result<ExitCode> restore_file() const {
+    if (!before.empty() || !without.empty())
+      return fail(ErrorCode::usage,
+                  fmt::format("--before and --without need a backup or a data directory, but {} is neither", source));
+    return restore_snapshot(source, data, journal, json);
+  }
+
   Result<ExitCode> run() {
+    std::error_code ignored;
+    const bool has_journal = BackupStore::is_remote(source) || std::filesystem::is_directory(source, ignored);
+    if (!has_journal || !journal.empty()) return restore_file();
+    if (application == nullptr)
+      return fail(ErrorCode::usage, fmt::format("{} is not a snapshot file (*.snp), so 'restore' needs actor code; run "
+                                                "it with your application's executable",
+                                                source));
+
     if (releases.part != 0) {
       LOCKSTEP_TRY(fetch());
       return restore_own_release(releases.states);
@@ -345,7 +357,7 @@ struct RestoreCommand {
       const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(directory, before, without_seqs()));
       return ReleaseReplay::Batches{plan.first_changed, plan.end.batch};
     };
-    if (const auto done = replay_releases(application, releases, {source, batches, json ? schema : nullptr}))
+    if (const auto done = replay_releases(*application, releases, {source, batches, json ? schema : nullptr}))
       return *done;
     const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-restore"));
     return restore_own_release(scratch.path());
@@ -374,7 +386,7 @@ struct RestoreCommand {
       return is_confirmed;
     };
     const auto restored = restore_release(
-        directory, application, plan,
+        directory, *application, plan,
         {data, scratch + "/changed", on_difference, [&](std::uint64_t seq) { progress.update(seq); }, confirm_break});
     progress.finish();
     summary.update(summary_json(plan, restored));
@@ -445,30 +457,37 @@ struct RestoreCommand {
 void add_backup_token_options(cli::Command command) {
   command.text("--token-file", &admin_credentials().token_file,
                "File with the members' [backup] token; not needed on the members' host");
-  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+  command.text("--tls-ca", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
 }
 
-void add_backup(cli::Command parent, const Application* application) {
-  cli::Command group = parent.add("backup", "Run or check a continuous backup");
-  add_backup_run(group);
-  auto own = std::make_shared<BackupCheck>(application);
-  cli::Command status =
-      group.add("status", "Show what a backup can restore", [own] { return conclude(own->status()); });
-  cli::Command verify = group.add("verify", "Read a whole backup, and replay it against the recorded hashes",
-                                  [own] { return conclude(own->verify()); });
-  verify.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the backup");
-  for (cli::Command command : {status, verify}) {
-    command.text("BACKUP", &own->location, location_help).required();
-    command.json_flag(&own->json);
-  }
+Result<ExitCode> print_backup_info(const std::string& location, bool json) {
+  return BackupCheck(location, "", json).status();
 }
 
-void add_restore(cli::Command parent, const Application& application) {
-  auto own = std::make_shared<RestoreCommand>(application);
+Result<ExitCode> verify_backup(const Application* application, const std::string& location, BackupChecks checks,
+                               const std::string& releases, bool json) {
+  return BackupCheck(location, releases, json).verify(application, checks);
+}
+
+void add_backup(cli::Command parent) {
+  auto own = std::make_shared<BackupRunOptions>();
   cli::Command command =
-      parent.add("restore", "Create a new node from a backup", [own] { return conclude(own->run()); });
-  command.text("SOURCE", &own->source, "Directory or rclone remote of a backup, or a data directory").required();
+      parent.add("backup", "Copy a cluster's history continuously", [own] { return conclude(run_backup(*own)); });
+  command.text("BACKUP", &own->location, "Directory or rclone remote of the backup, such as s3:bucket/bank").required();
+  add_admin_list(command, &own->admins);
+  command.rate("--keep-days", &own->keep_days,
+               "Remove what is not needed to restore the last N days (default: keep all)");
+  add_backup_token_options(command);
+}
+
+void add_restore(cli::Command parent, const Application* application) {
+  auto own = std::make_shared<RestoreCommand>(application);
+  cli::Command command = parent.add("restore", "Create a data directory from a backup or a snapshot",
+                                    [own] { return conclude(own->run()); });
+  command.text("PATH", &own->source, "Directory or rclone remote of a backup, a data directory, or a snapshot file")
+      .required();
   command.text("--data", &own->data, "Data directory to create").required();
+  command.text("--journal", &own->journal, "For a snapshot file: copy the later batches from this stopped node");
   command.text("--before", &own->before, "Stop just before this sequence number or timestamp (default: restore all)");
   command
       .list("--without", &own->without,

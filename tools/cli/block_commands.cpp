@@ -17,6 +17,7 @@
 #include "base/text.hpp"
 #include "runtime/core/genesis.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -69,7 +70,7 @@ Result<std::uint64_t> commit_block_order(const std::vector<AdminAddress>& member
   return fail(
       ErrorCode::incomplete,
       fmt::format("cannot confirm that principal {} is {}ed: {}; check `lockstep cluster status --admin {}`, and "
-                  "run the command again with the admin addresses of all members",
+                  "run the command again",
                   options.principal, verb, join(errors, "; "), join(options.admins, ",")));
 }
 
@@ -83,7 +84,8 @@ Result<void> await_block_order(const AdminAddress& at, std::uint64_t batch, cons
   }
 }
 
-Result<void> change_block(const char* verb, const BlockOptions& options) {
+Result<void> change_block(const char* verb, BlockOptions options) {
+  options.admins = LOCKSTEP_TRY(find_members(options.admins));
   std::vector<AdminAddress> members;
   for (const std::string& admin : options.admins) {
     const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
@@ -112,7 +114,7 @@ Result<void> change_block(const char* verb, const BlockOptions& options) {
 Result<void> list_blocked(const BlockOptions& options) {
   nlohmann::json newest;
   std::vector<std::string> errors;
-  for (const std::string& admin : options.admins) {
+  for (const std::string& admin : LOCKSTEP_TRY(find_members(options.admins))) {
     const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
     auto page =
         read_block_reply(at, admin_get(at, "/cluster/blocked", options.timeout_ms), "lockstep.cluster.blocked/1");
@@ -152,7 +154,7 @@ void add_block_commands(cli::Command credentials) {
                  "The number that `credentials principal` or `credentials list` prints", 1)
         .required();
   for (cli::Command command : {block, unblock, list}) {
-    add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT) of all members").required();
+    add_admin_list(command, &options->admins);
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for a leader, and for each member", 1, 600'000)
         .show_default();
     add_admin_options(command);

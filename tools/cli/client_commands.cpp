@@ -422,11 +422,11 @@ void add_bench(cli::Command parent, const Program& program) {
   options->program = program;
   options->load.requests = 1'000'000;
   options->client.add_to(command);
-  command.integer("--requests", &options->load.requests, "Number of requests", 1);
+  command.integer("--count", &options->load.requests, "Number of requests", 1);
   command.rate("--rate", &options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive");
   command.integer("--connections", &options->load.connections, "Number of connections", 1, 10'000);
   command.integer("--depth", &options->load.depth, "Requests in flight per connection", 1, 4096);
-  command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
+  command.integer("--senders", &options->load.threads, "Number of sending threads", 1, 64);
   command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
   command.text("--workload", &options->workload, "Send this named workload instead of the program's default one");
   command.flag("--spin", &options->load.spin, "Poll for replies instead of sleeping");

@@ -7,6 +7,7 @@
 #include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -20,6 +21,8 @@
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/diagnosis.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -31,6 +34,7 @@ constexpr auto retry_interval = std::chrono::milliseconds(100);
 struct ClusterChangeOptions {
   std::uint32_t node = 0;
   std::string address;
+  bool stays_learner = false;
   bool below_three = false;
   std::vector<std::string> admins;
   int timeout_ms = default_timeout_ms(20'000);
@@ -93,23 +97,20 @@ Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeO
   return last;
 }
 
-/// Sends a membership change to the leader and waits for the outcome.
-ExitCode cluster_change_command(const std::string& path, const ClusterChangeOptions& options) {
-  const auto reply = send_to_leader(path, options);
-  if (!reply) return report(reply.error());
-  const bool is_done = reply->outcome() == "done";
-  if (options.json) {
-    nlohmann::json out = reply->page;
-    out["admin"] = reply->admin;
+/// Prints the outcome of a change, and returns its exit code.
+ExitCode report_change(const ChangeReply& reply, bool json) {
+  const bool is_done = reply.outcome() == "done";
+  if (json) {
+    nlohmann::json out = reply.page;
+    out["admin"] = reply.admin;
     print_json_line(out);
   } else if (is_done) {
-    fmt::print("done: {}\n", reply->message());
+    fmt::print("done: {}\n", reply.message());
   }
   if (is_done) return ExitCode::success;
-  const std::string what = reply->outcome() == "waiting"
-                               ? "the change is still in progress; run `lockstep cluster status`"
-                               : reply->message();
-  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply->admin, reply->outcome(), what)});
+  const std::string what =
+      reply.outcome() == "waiting" ? "the change is still in progress; run `lockstep cluster status`" : reply.message();
+  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply.admin, reply.outcome(), what)});
 }
 
 /// Percent-encodes an address for use in a URL.
@@ -132,25 +133,77 @@ std::string change_path(std::string_view change, const ClusterChangeOptions& opt
   return path;
 }
 
+/// Sends a membership change to the leader and waits for the outcome.
+Result<ExitCode> cluster_change_command(std::string_view change, ClusterChangeOptions options) {
+  options.admins = LOCKSTEP_TRY(find_members(options.admins));
+  return report_change(LOCKSTEP_TRY(send_to_leader(change_path(change, options), options)), options.json);
+}
+
+/// Returns what the leader at `admin` knows of the member `node`. Returns nullopt if it does not list that member.
+Result<std::optional<NodeStatus::Member>> leaders_view(const std::string& admin, const ClusterChangeOptions& options) {
+  const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
+  const NodeStatus status = LOCKSTEP_TRY(get_status(at, options.timeout_ms));
+  const auto found = std::ranges::find(status.cluster.members, options.node, &NodeStatus::Member::node);
+  return found == status.cluster.members.end() ? std::nullopt : std::optional(*found);
+}
+
+/// Repeats the promotion while the learner is connected, because a large state takes any time to arrive. The leader
+/// itself waits for some seconds before it rejects an attempt.
+Result<ChangeReply> promote_when_caught_up(const ClusterChangeOptions& options) {
+  const std::chrono::milliseconds patience(options.timeout_ms);
+  for (auto connected_at = SteadyClock::now();; std::this_thread::sleep_for(std::chrono::seconds(1))) {
+    ChangeReply reply = LOCKSTEP_TRY(send_to_leader(change_path("promote", options), options));
+    if (reply.outcome() == "done" || reply.outcome() == "not_leader") return reply;
+
+    const auto learner = LOCKSTEP_TRY(leaders_view(reply.admin, options));
+    if (!learner) return reply;
+    if (learner->connected == true) {
+      connected_at = SteadyClock::now();
+      fmt::print(stderr, "waiting for node {}, which has stored batch {}: {}\n", options.node,
+                 with_separators(learner->durable_batch.value_or(0)), reply.message());
+    } else if (SteadyClock::now() - connected_at < patience) {
+      fmt::print(stderr, "waiting until node {} connects from {}\n", options.node, learner->address);
+    } else {
+      reply.page["message"] = fmt::format(
+          "node {} stays a learner, because it is not connected; start it at {} with `join = true` in [cluster], and "
+          "run "
+          "the command again",
+          options.node, learner->address);
+      return reply;
+    }
+  }
+}
+
+/// Adds a node as a learner, and then makes it a voter.
+Result<ExitCode> cluster_add_command(ClusterChangeOptions options) {
+  if (options.address.empty() && options.stays_learner)
+    return fail(ErrorCode::usage, "--learner needs the peer address of the new member");
+  options.admins = LOCKSTEP_TRY(find_members(options.admins));
+
+  if (!options.address.empty()) {
+    const ChangeReply added = LOCKSTEP_TRY(send_to_leader(change_path("add", options), options));
+    if (added.outcome() != "done" || options.stays_learner) return report_change(added, options.json);
+  }
+  return report_change(LOCKSTEP_TRY(promote_when_caught_up(options)), options.json);
+}
+
 void add_cluster_changes(cli::Command parent) {
   auto options = std::make_shared<ClusterChangeOptions>();
   const auto change = [&](const char* name, const char* help) {
-    return parent.add(name, help,
-                      [options, name] { return cluster_change_command(change_path(name, *options), *options); });
+    return parent.add(name, help, [options, name] { return conclude(cluster_change_command(name, *options)); });
   };
-  cli::Command add = change("add", "Add a node as a non-voting learner");
-  cli::Command promote = change("promote", "Promote a caught-up learner to voter");
+  cli::Command add = parent.add("add", "Add a member, and make it a voter once it has caught up",
+                                [options] { return conclude(cluster_add_command(*options)); });
   cli::Command remove = change("remove", "Remove a member; a leader transfers leadership first");
   cli::Command transfer = change("transfer", "Transfer leadership to another voter");
-  for (cli::Command command : {add, promote, remove})
-    command.integer("NODE", &options->node, "Member ID", 1, 63).required();
-  add.text("ADDRESS", &options->address, "Peer address (HOST:PORT) of the new member").required();
+  for (cli::Command command : {add, remove}) command.integer("NODE", &options->node, "Member ID", 1, 63).required();
+  add.text("ADDRESS", &options->address, "Peer address (HOST:PORT) of the new member; omit it for an existing learner");
+  add.flag("--learner", &options->stays_learner, "Leave it a learner, which executes the log but does not vote");
   remove.flag("--force-below-three", &options->below_three,
               "Allow fewer than three voters. Losing any voter then makes the cluster unavailable");
   transfer.integer("NODE", &options->node, "Member ID (default: the most up-to-date voter)", 1, 63);
-  for (cli::Command command : {add, promote, remove, transfer}) {
-    add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader")
-        .required();
+  for (cli::Command command : {add, remove, transfer}) {
+    add_admin_list(command, &options->admins);
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the change", 1, 600'000);
     add_admin_options(command);
     command.json_flag(&options->json);
@@ -192,20 +245,6 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   return ExitCode::success;
 }
 
-void add_force_reconfigure(cli::Command parent) {
-  auto options = std::make_shared<ForceReconfigureOptions>();
-  cli::Command command = parent.add(
-      "force-reconfigure",
-      "Make a stopped member the sole member after permanent quorum loss. Writes missing from its log are lost",
-      [options] { return force_reconfigure_command(*options); });
-  command.text("--data", &options->data, "Data directory of the stopped member").required();
-  command.text("--address", &options->address,
-               "New peer address (HOST:PORT), if it has changed. You must also put it in [cluster] members");
-  command.flag("--accept-tail", &options->accept_tail,
-               "Truncate a corrupt journal tail. This can discard acknowledged writes");
-  command.json_flag(&options->json);
-}
-
 struct ClusterStatusOptions {
   std::vector<std::string> admins;
   int timeout_ms = default_timeout_ms(2000);
@@ -214,18 +253,26 @@ struct ClusterStatusOptions {
   bool json = false;
 };
 
-using Line = std::array<std::string, 12>;
+using Line = std::array<std::string, 13>;
 
 std::string or_dash(const std::string& text) {
   return text.empty() ? "-" : text;
 }
 
+/// The other roles of a ClusterRow are conditions, which the next column shows.
+std::string role_text(const ClusterRow& row) {
+  constexpr std::string_view roles[] = {"leader", "follower", "candidate", "voter", "learner", "spare"};
+  return std::ranges::count(roles, row.role) != 0 ? row.role : "-";
+}
+
 Line line_of(const ClusterRow& row) {
   const std::string node = row.node == 0 ? "?" : fmt::format("{}", row.node);
-  if (row.error) return {node, or_dash(row.address), or_dash(row.role), "-", "-", "-", "-", "-", "-", "-", "-", "-"};
+  const std::string state = state_text(conditions_of(row));
+  if (row.error) return {node, or_dash(row.admin), role_text(row), state, "-", "-", "-", "-", "-", "-", "-", "-", "-"};
   return {node,
-          or_dash(row.address),
-          row.role,
+          row.admin,
+          role_text(row),
+          state,
           fmt::format("{}", row.term),
           row.leader == 0 ? "-" : fmt::format("{}", row.leader),
           with_separators(row.committed_batch),
@@ -252,8 +299,8 @@ void print_holders(const ClusterRow& row) {
   }
 }
 
-void print_text(const ClusterReport& summary) {
-  std::vector<Line> lines{{"node", "address", "role", "term", "leader", "committed", "applied", "durable", "lag",
+void print_text(const ClusterReport& summary, const ClusterStatusOptions& options) {
+  std::vector<Line> lines{{"node", "admin", "role", "state", "term", "leader", "committed", "applied", "durable", "lag",
                            "checkpoint", "root", "build"}};
   for (const ClusterRow& row : summary.rows) lines.push_back(line_of(row));
   Line widest;
@@ -285,11 +332,15 @@ void print_text(const ClusterReport& summary) {
     fmt::print("states not compared: {}\n", or_dash(summary.roots.reason));
   }
   for (const std::string& alert : summary.alerts) fmt::print("ALERT: {}\n", alert);
+  if (!diagnose(summary, options.admins).empty()) fmt::print("next: {}\n", admin_command("recover", options.admins));
   if (!summary.reason.empty()) fmt::print("UNHEALTHY: {}\n", summary.reason);
 }
 
 nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& options) {
   nlohmann::json out{{"node", row.node}, {"admin", row.admin}, {"address", row.address}, {"role", row.role}};
+  const std::vector<Condition> conditions = conditions_of(row);
+  out["state"] = state_name(conditions);
+  if (!conditions.empty()) out["reason"] = reason_name(conditions.front());
   if (row.error) {
     out["error"] = row.error->message;
     out["notes"] = row.notes;
@@ -335,62 +386,77 @@ void print_json(const ClusterReport& summary, const ClusterStatusOptions& option
   print_json_line(out);
 }
 
-ExitCode cluster_status_command(const ClusterStatusOptions& options) {
-  ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
+Result<ExitCode> cluster_status_command(const ClusterStatusOptions& options) {
+  ClusterReport summary = query_cluster(LOCKSTEP_TRY(find_members(options.admins)), options.timeout_ms);
   if (options.strict) require_healthy_members(summary);
   if (options.json) {
     print_json(summary, options);
   } else {
-    print_text(summary);
+    print_text(summary, options);
   }
   return summary.verdict;
 }
 
 struct ClockAcceptOptions {
-  std::string admin;
+  std::vector<std::string> admins;
   bool json = false;
 };
 
 Result<void> accept_clock(const ClockAcceptOptions& options) {
   const int timeout_ms = default_timeout_ms(10'000);
-  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
+  const std::string leader = LOCKSTEP_TRY(find_leader_admin(options.admins));
+  const auto at = LOCKSTEP_TRY(parse_admin_address(leader));
   nlohmann::json page = parse_json(LOCKSTEP_TRY(admin_post(at, "/clock/accept", timeout_ms)));
   if (!page.is_object() || page["schema"] != "lockstep.clock.accept/1" || !page["message"].is_string())
-    return fail(ErrorCode::incomplete,
-                fmt::format("{}: the reply is not valid lockstep.clock.accept/1 JSON", options.admin));
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.clock.accept/1 JSON", leader));
   const auto message = page["message"].get<std::string>();
   if (page["outcome"] != "done")
     return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
-                fmt::format("{}: {}", options.admin, message));
+                fmt::format("{}: {}", leader, message));
   fmt::print("{}\n", options.json ? json_text(page) : message);
   return {};
 }
 
 }  // namespace
 
-void add_cluster(cli::Command parent, const Application* application) {
+void add_cluster(cli::Command parent) {
   cli::Command group = parent.add("cluster", "Inspect and manage a cluster");
   auto options = std::make_shared<ClusterStatusOptions>();
-  cli::Command status = group.add("status", "Show each member's role, progress and state hash",
-                                  [options] { return cluster_status_command(*options); });
-  add_admin_list(status, &options->admins, "Admin addresses (HOST:PORT) of one or more members").required();
+  cli::Command status = group.add("status", "Show each member's role, state, progress and state hash",
+                                  [options] { return conclude(cluster_status_command(*options)); });
+  add_admin_list(status, &options->admins);
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
   status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
   status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics and /traffic");
   add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);
-  add_unfence(group, application);
-  add_force_reconfigure(group);
+  add_compare(group);
+  add_snapshot(group);
+  add_compact(group);
+  add_link(group);
 }
 
-void add_clock(cli::Command parent) {
+void add_force_reconfigure(cli::Command recover) {
+  auto options = std::make_shared<ForceReconfigureOptions>();
+  cli::Command command = recover.add(
+      "force-reconfigure",
+      "Make a stopped member the sole member after permanent quorum loss. Writes missing from its log are lost",
+      [options] { return force_reconfigure_command(*options); });
+  command.text("--data", &options->data, "Data directory of the stopped member").required();
+  command.text("--address", &options->address,
+               "New peer address (HOST:PORT), if it has changed. You must also put it in [cluster] members");
+  command.flag("--accept-tail", &options->accept_tail,
+               "Truncate a corrupt journal tail. This can discard acknowledged writes");
+  command.json_flag(&options->json);
+}
+
+void add_clock(cli::Command recover) {
   auto options = std::make_shared<ClockAcceptOptions>();
-  cli::Command group = parent.add("clock", "Manage the cluster time, which timestamps messages");
-  cli::Command command = group.add(
-      "accept", "Move cluster time forward to a node's clock. Timers that become due fire; this cannot be undone",
+  cli::Command command = recover.add(
+      "clock", "Move cluster time forward to the leader's clock. Timers that become due fire; this cannot be undone",
       [options] { return conclude(accept_clock(*options)); });
-  command.text("--admin", &options->admin, "Admin address (HOST:PORT) of the leader or standalone node").required();
+  add_admin_list(command, &options->admins);
   add_admin_options(command);
   command.json_flag(&options->json);
 }

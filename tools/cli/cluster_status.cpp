@@ -36,10 +36,11 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
     row.notes.push_back(fmt::format("FENCED: the member {}; it stores the log and votes but does not execute",
                                     status.fenced->reason.empty() ? "has diverged" : status.fenced->reason));
   if (status.halted)
-    row.notes.push_back(fmt::format(
-        "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
-        "--admin {}. Or fix the program, stop the member and run: lockstep cluster unfence --data {}",
-        status.halted->description, status.halted->invocation, row.admin, status.data));
+    row.notes.push_back(
+        fmt::format("HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep "
+                    "recover skip {} "
+                    "--admin {}. Or fix the program, stop the member and run: lockstep recover unfence --data {}",
+                    status.halted->description, status.halted->invocation, row.admin, status.data));
   if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
   if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
   if (row.is_memory_full) row.notes.emplace_back("its memory is full");
@@ -50,7 +51,7 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
   if (row.is_journal_corrupt)
     row.notes.push_back(
         fmt::format("an old journal segment is CORRUPT, but the state is intact; start a new backup, and run: lockstep "
-                    "journal verify {}",
+                    "verify --files {}",
                     status.data));
   if (cluster.resumed_after_batch != 0)
     row.notes.push_back(
@@ -131,7 +132,9 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
     row.node = known.node;
     row.address = known.address;
     row.role = known.role;
-    row.error = Error{ErrorCode::incomplete, "unreachable, or not listed in --admin"};
+    row.error = Error{ErrorCode::incomplete,
+                      known.admin.empty() ? "unreachable, or not listed in --admin"
+                                          : fmt::format("unreachable at {}, and not listed in --admin", known.admin)};
     summary.rows.push_back(std::move(row));
   }
 }
@@ -237,6 +240,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   const NodeStatus::Cluster& cluster = status.cluster;
   ClusterRow row;
   row.admin = admin;
+  row.status = status;
   row.node = cluster.node;
   row.address = cluster.peers;
   row.role = cluster.stale ? "stuck" : cluster.role;
@@ -275,6 +279,23 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
     row.role = self->role;
   }
   return row;
+}
+
+std::vector<Condition> conditions_of(const ClusterRow& row) {
+  if (row.error) return {Condition::unreachable};
+
+  NodeStatus status = row.status;
+  status.clock.alarm = row.has_clock_alarm;
+  if (!row.not_ready.empty() || row.role == "deposed") status.not_ready = row.not_ready;
+  return conditions_of(status);
+}
+
+std::string state_text(const std::vector<Condition>& conditions) {
+  if (conditions.empty()) return "serving";
+
+  std::string reason(reason_name(conditions.front()));
+  std::ranges::replace(reason, '_', ' ');
+  return (needs_operator(conditions.front()) ? "needs an operator: " : "catching up: ") + reason;
 }
 
 ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources) {

@@ -12,6 +12,7 @@
 
 #include "base/exit_code.hpp"
 #include "replay/core/hash_compare.hpp"
+#include "server/admin/member_state.hpp"
 #include "server/admin/node_status.hpp"
 
 namespace lockstep {
@@ -49,6 +50,7 @@ struct ClusterRow {
   std::uint64_t stuck_upgrades = 0;
   std::uint64_t resumed_after_batch = 0;
   std::uint64_t stopped_links = 0;
+  NodeStatus status;  ///< As the member has sent it.
 };
 
 struct ClusterReport {
@@ -65,6 +67,11 @@ struct ClusterReport {
 };
 
 [[nodiscard]] ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status);
+
+/// Returns the member's own conditions, and those that only the others can see.
+[[nodiscard]] std::vector<Condition> conditions_of(const ClusterRow& row);
+/// Returns a text such as "serving" or "needs an operator: disk full".
+[[nodiscard]] std::string state_text(const std::vector<Condition>& conditions);
 
 /// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);

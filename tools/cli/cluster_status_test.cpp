@@ -8,6 +8,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/testing/results.hpp"
+#include "base/text.hpp"
+#include "tools/cli/diagnosis.hpp"
 
 namespace lockstep::cluster_status_test {
 
@@ -194,7 +196,7 @@ TEST_CASE("a member whose state differs is shown with the command that fixes it 
                                             read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
                                            {});
   CHECK(note_of(node_in(summary, 2), "FENCED: the member diverged from the majority at batch 64"));
-  CHECK(summary.reason.contains("cluster unfence --admin 127.0.0.1:9001 127.0.0.1:9002"));
+  CHECK(summary.reason.contains("recover unfence --admin 127.0.0.1:9001 127.0.0.1:9002"));
   CHECK(note_of(node_in(summary, 2), "node 1 reports that this member diverged"));
   CHECK(node_in(summary, 1).notes.empty());
   CHECK(summary.verdict == ExitCode::different);
@@ -252,6 +254,64 @@ TEST_CASE("a member repairing its journal reports the missing batches and does n
   const ClusterReport summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), repairing}, {});
   CHECK(summary.reachable == 1);
   CHECK(summary.verdict == ExitCode::incomplete);
+}
+
+/// Returns the report on a leader, the follower 2 with `changes` to its status, and two healthy members.
+ClusterReport report_with(const json& changes) {
+  json page = page_of({.node = 2});
+  page.merge_patch(changes);
+  return make_cluster_report(
+      {row_of({.node = 1, .role = "leader"}), must(read_cluster_row("127.0.0.1:9002", page.dump())),
+       row_of({.node = 3}), row_of({.node = 4})},
+      {});
+}
+
+std::string kinds_of(const std::vector<Fault>& faults) {
+  return join(faults, " ", [](const Fault& fault) { return fault.kind; });
+}
+
+TEST_CASE("a member is serving, catching up or needs an operator, and only the last is a fault") {
+  const std::pair<const char*, std::string> cases[] = {
+      {"{}", "serving"},
+      {R"({"replaying": {"seq": 1}, "not_ready": "x"})", "catching up: replaying"},
+      {R"({"journal_corrupt": true})", "catching up: repairing"},
+      {R"({"cluster": {"recovering": true}})", "catching up: recovering"},
+      {R"({"cluster": {"installing": true}})", "catching up: fetching snapshot"},
+      {R"({"cluster": {"leader": 0}, "not_ready": "x"})", "catching up: no leader"},
+      {R"({"not_ready": "x"})", "catching up: behind"},
+      {R"({"failed": true})", "needs an operator: failed"},
+      {R"({"fenced": {"at_batch": 3}, "cluster": {"installing": true}})", "needs an operator: fenced"},
+      {R"({"halted": {"invocation": "3.0.1"}})", "needs an operator: halted"},
+      {R"({"disk_full": true})", "needs an operator: disk full"},
+      {R"({"memory_full": true})", "needs an operator: memory full"},
+      {R"({"cluster": {"stale": true}})", "needs an operator: stalled"},
+      {R"({"cluster": {"members": [{"node": 1}]}})", "needs an operator: not a member"},
+      {R"({"cluster": {"resumed_after_batch": 7}})", "needs an operator: lost writes"},
+      {R"({"journal_corrupt": true, "cluster": {"peers": ""}})", "needs an operator: corrupt journal"},
+      {R"({"clock": {"alarm": true}})", "needs an operator: wrong clock"},
+  };
+  for (const auto& [changes, expected] : cases) {
+    const ClusterReport report = report_with(json::parse(changes));
+    const std::vector<Condition> conditions = conditions_of(node_in(report, 2));
+    CHECK(state_text(conditions) == expected);
+    CHECK(kinds_of(diagnose(report, {})) == (expected.starts_with("needs") ? reason_name(conditions.front()) : ""));
+  }
+}
+
+TEST_CASE("a forced reconfiguration is suggested only without a quorum, and for the longest log") {
+  json lost = page_of({.node = 2, .leader = 0, .last = 10});
+  lost["cluster"]["lost_batches"] = true;
+  const ClusterRow erased = must(read_cluster_row("127.0.0.1:9002", lost.dump()));
+  const auto faults = diagnose(
+      make_cluster_report({erased, row_of({.node = 3, .leader = 0}), row_of({.node = 4, .leader = 0, .last = 50})}, {}),
+      {});
+  REQUIRE(kinds_of(faults) == "no_quorum");
+  CHECK(faults[0].remedies[1].contains("on the host of node 3"));
+  CHECK(faults[0].risk.ends_with("batch 100"));
+
+  // This host cannot reach the leader, but a member follows it.
+  CHECK(kinds_of(diagnose(make_cluster_report({row_of({.node = 2})}, {}), {})) ==
+        "unreachable unreachable unreachable");
 }
 
 }  // namespace lockstep::cluster_status_test

@@ -3,6 +3,7 @@
 #include <sys/stat.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <cstdint>
 #include <cstdio>
 #include <exception>
@@ -13,7 +14,9 @@
 #include <string_view>
 #include <system_error>
 #include <utility>
+#include <vector>
 
+#include "base/child_process.hpp"
 #include "base/state_digest.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/snapshot_format.hpp"
@@ -29,6 +32,8 @@
 #include "server/host/memory_monitor.hpp"
 #include "server/host/resources.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/help.hpp"
+#include "tools/cli/old_names.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/console/command_process.hpp"
@@ -67,15 +72,10 @@ constexpr const char* exit_codes =
 
 void add_commands(cli::Command root, const Application* application, const Program& program) {
   const cli::Command develop = root.section("Develop an application");
-  if (application == nullptr) {
-    add_new(develop);
-    add_manifest(develop, application);
-  } else {
-    add_dev(develop, *application, program);
-    add_explore(develop, *application, program);
-    add_lint(develop, *application);
-    add_manifest(develop, application);
-    add_openapi(develop, *application);
+  application == nullptr ? add_new(develop) : add_dev(develop, *application, program);
+  add_manifest(develop, application);
+
+  if (application != nullptr) {
     const cli::Command client = root.section("Send requests");
     add_message_commands(client, *application);
     add_subscribe(client, *application);
@@ -84,30 +84,38 @@ void add_commands(cli::Command root, const Application* application, const Progr
 
   const cli::Command operate = root.section("Operate nodes");
   if (application != nullptr) add_serve(operate, *application, program);
-  add_cluster(operate, application);
+  add_cluster(operate);
+  add_recover(operate, application);
   add_upgrade(operate, application);
-  add_snapshot(operate);
-  add_backup(operate, application);
-  if (application != nullptr) add_restore(operate, *application);
-  add_link(operate);
+  add_backup(operate);
+  add_restore(operate, application);
   add_credentials(operate);
-  add_clock(operate);
-  add_skip(operate);
-  add_resolve(operate);
-  add_unban(operate);
-  add_compact(operate);
   add_doctor(operate);
 
   const cli::Command debug = root.section("Inspect and debug");
+  add_info(debug);
+  add_verify(debug, application);
   add_ui(debug, application);
   add_journal(debug, application);
   add_state(debug, application);
-  add_hash(debug);
   if (application == nullptr) return;
   add_replay(debug, *application);
   add_paused_replay(root.hidden(), *application);
   for (const ProgramCommand& own : program.commands)
     root.section("Commands of this application").add(own.name, own.description);
+}
+
+/// Returns the first word of a command line. The two commands of `dev` that start no node go by their own names.
+std::string command_name(const std::vector<std::string>& arguments) {
+  if (arguments.empty()) return "";
+  const bool is_check = arguments.size() > 1 && (arguments[1] == "explore" || arguments[1] == "lint");
+  return arguments[0] == "dev" && is_check ? "dev " + arguments[1] : arguments[0];
+}
+
+bool needs_actor_code(std::string_view command) {
+  constexpr std::string_view commands[] = {"dev",  "dev explore", "dev lint",  "serve", "replay",
+                                           "send", "query",       "subscribe", "bench"};
+  return std::ranges::count(commands, command) != 0;
 }
 
 /// Any other command, and each process that it starts, creates files that only their owner can read. A copy or an
@@ -117,47 +125,68 @@ bool keeps_umask(std::string_view command) {
   return std::ranges::count(commands, command) != 0;
 }
 
-int parse_and_run(const Application* application, const Program& program, int argc, char** argv) {
-  if (argc > 1 && std::string_view(argv[1]) == "--version") {
-    print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
-    return 0;
-  }
-  const std::string_view command = argc > 1 ? argv[1] : "";
+/// Returns the arguments without the program's name, and with current names. Tells the user of each old one.
+std::vector<std::string> current_arguments(int argc, char** argv) {
+  Renamed line = replace_old_names({argv + std::min(argc, 1), argv + argc});
+  const bool is_child = std::ranges::count(line.arguments, "--part") != 0;  // See add_release_options().
+  if (is_child) return std::move(line.arguments);
+
+  for (const std::string& note : line.notes) std::fputs(fmt::format("note: {}\n", note).c_str(), stderr);
+  return std::move(line.arguments);
+}
+
+Result<ExitCode> run_built_in(const Application* application, const Program& program,
+                              std::vector<std::string> arguments) {
+  const std::string command = command_name(arguments);
   if (command != "serve" && command != "dev") yield_memory_to_nodes();
-  // Commands that the application defines parse their own arguments, including --help. They are added to the parser
-  // below only so that the help text lists them.
-  for (const ProgramCommand& own : program.commands) {
-    if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
-  }
-  for (const std::string_view name :
-       {"dev", "explore", "serve", "restore", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
-    if (application != nullptr || argc < 2 || argv[1] != name) continue;
-    return static_cast<int>(report(
-        {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
-  }
-  if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
+  if (application == nullptr && needs_actor_code(command)) return fail_without_actor_code(command);
+  LOCKSTEP_TRY(check_timeout_variable());
   if (!keeps_umask(command)) ::umask(077);
   HandlerEnvironment::prepare_process();
+
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();
   root.set_version("lockstep " LOCKSTEP_VERSION);
   root.set_footer(exit_codes);
   add_commands(root, application, program);
-  const auto code = parser.run(argc, argv);
-  return static_cast<int>(code ? *code : report(code.error()));
+  complete_help(parser);
+
+  arguments.insert(arguments.begin(), program_invocation_name);
+  return parser.run(static_cast<int>(arguments.size()), argv_of(arguments).data());
+}
+
+int parse_and_run(const Application* application, const Program& program, int argc, char** argv) {
+  if (argc > 1 && std::string_view(argv[1]) == "--version") {
+    print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
+    return 0;
+  }
+
+  // Commands that the application defines parse their own arguments, including --help. They are added to the parser
+  // only so that the help text lists them.
+  for (const ProgramCommand& own : program.commands) {
+    if (argc < 2 || std::string_view(argv[1]) != own.name) continue;
+    yield_memory_to_nodes();
+    return own.run(argc - 1, argv + 1);
+  }
+  return static_cast<int>(conclude(run_built_in(application, program, current_arguments(argc, argv))));
 }
 
 }  // namespace
 
+std::unexpected<Error> fail_without_actor_code(std::string_view command) {
+  return fail(ErrorCode::usage,
+              fmt::format("'{}' needs actor code; run it with your application's executable", command));
+}
+
 void add_admin_options(cli::Command command) {
   command.text("--token-file", &admin_credentials().token_file,
                "File with the admin token; not needed on the node's host");
-  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+  command.text("--tls-ca", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
 }
 
-cli::Option add_admin_list(cli::Command command, std::vector<std::string>* admins, const char* help) {
-  return command.list("--admin", admins, help).comma_separated().check([](const std::string& text) {
+void add_admin_list(cli::Command command, std::vector<std::string>* admins, const char* help) {
+  command.list("--admin", admins, help).comma_separated().check([](const std::string& text) {
     const auto address = parse_admin_address(text);
     return address ? std::string() : address.error().message;
   });

@@ -22,6 +22,7 @@
 #include "runtime/perimeter/credentials_file.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -189,7 +190,7 @@ Result<void> print_principal_from(const std::string& admin, const PrincipalQuery
 /// Asks the members in order, until one answers.
 Result<void> print_principal(const PrincipalQuery& query) {
   Result<void> printed = fail(ErrorCode::usage, "--admin needs an address");
-  for (const std::string& admin : query.admins) {
+  for (const std::string& admin : LOCKSTEP_TRY(given_or_default_admins(query.admins))) {
     printed = print_principal_from(admin, query);
     if (printed || printed.error().code == ErrorCode::usage) break;
   }
@@ -203,7 +204,7 @@ void add_principal_command(cli::Command group) {
   command.text("--issuer", &query->issuer, "The iss claim of the user's tokens; optional if the node has one issuer");
   command.text("--subject", &query->subject, "Their sub claim, or the claim that --token-principal-claim names")
       .required();
-  add_admin_list(command, &query->admins, "Admin addresses (HOST:PORT) of one or more members").required();
+  add_admin_list(command, &query->admins);
   add_admin_options(command);
   command.json_flag(&query->json);
 }

@@ -207,7 +207,7 @@ void add_dev(cli::Command parent, const Application& application, const Program&
   auto options = std::make_shared<DevFlags>();
   options->serves_resp = program.resp != nullptr;
   if (const ActorType* const link = application.actor(detail::link_type)) options->relay = link->relay;
-  cli::Command command = parent.add("dev", "Run a local node or cluster for development",
+  cli::Command command = parent.add("dev", "Run a local node or cluster, or search the actors for bugs",
                                     [&, options] { return conclude(DevCommand(application, *options).run()); });
   command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or as many as --data already holds)", 1,
                   max_dev_nodes);
@@ -226,6 +226,8 @@ void add_dev(cli::Command parent, const Application& application, const Program&
   command.flag("--sign-in", &options->sign_in, "Require a signed token of each client; `dev token` prints one");
   command.flag("--json", &options->json, "Print each event as a line of JSON");
   add_dev_token(command, options);
+  add_explore(command, application, program);
+  add_lint(command, application);
 }
 
 }  // namespace lockstep

@@ -219,7 +219,7 @@ class ExploreCommand {
     const explore::Failure& failure = *report.failure;
     std::string next = "replay trace start..end";
     if (failure.kind == "nondeterminism") {
-      next = "replay verify --matrix";
+      next = "verify --matrix";
     } else if (failure.kind == "crash" || failure.kind == "hang" || failure.kind == "trap") {
       next = failure.invocation.empty() ? "state show" : "replay gdb --at " + failure.invocation;
     } else if (!failure.invocation.empty() &&
@@ -241,7 +241,7 @@ class ExploreCommand {
           "note: nothing repeats this handler after its trap; if that is intended, pass `--skip lost-messages`\n");
     if (report.failure->kind == "crash" && !report.failure->invocation.empty())
       fmt::print("note: to see what the handler printed before it crashed, run `{}`\n",
-                 next_command("replay verify", options_.directory));
+                 next_command("verify", options_.directory));
     if (!report.is_reproduced)
       fmt::print("note: the failure did not recur when the run was saved, so it depends on more than the input\n");
     fmt::print("a TestKit test to paste: {}\nnext: {}\n", test_path(), next_of(report));
@@ -337,10 +337,10 @@ class ExploreCommand {
 
 }  // namespace
 
-void add_explore(cli::Command parent, const Application& application, const Program& program) {
+void add_explore(cli::Command dev, const Application& application, const Program& program) {
   auto own = std::make_shared<ExploreCommand>(application, program);
-  own->add_options(parent.add("explore", "Search for bugs with generated requests, schedules and faults",
-                              [own] { return conclude(own->run()); }));
+  own->add_options(dev.add("explore", "Search for bugs with generated requests, schedules and faults",
+                           [own] { return conclude(own->run()); }));
 }
 
 }  // namespace lockstep

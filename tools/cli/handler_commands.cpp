@@ -21,6 +21,7 @@
 #include "runtime/crash/crash_record.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -70,8 +71,11 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
 
 /// Tries each address in turn, because only a member that has halted at the crashing invocation can propose to skip it.
 ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
+  const auto members = find_members(options.admins);
+  if (!members) return report(members.error());
+
   std::vector<Error> errors;
-  for (const std::string& admin : options.admins) {
+  for (const std::string& admin : *members) {
     const auto done = skip_through_member(admin, id, options);
     if (done) return ExitCode::success;
     errors.push_back(done.error());
@@ -88,7 +92,7 @@ ExitCode skip_command(const SkipOptions& options) {
         {ErrorCode::usage, fmt::format("invalid invocation '{}'; copy BATCH.SHARD.ORDINAL, such as 812.5.1, from "
                                        "the log of the halted node",
                                        options.invocation)});
-  if (options.data.empty() == options.admins.empty())
+  if (!options.data.empty() && !options.admins.empty())
     return report({ErrorCode::usage, "specify either --data for a stopped node, or --admin for running nodes"});
   if (options.data.empty()) return skip_in_cluster(*id, options);
   return conclude(skip_on_stopped_node(*id, options));
@@ -128,7 +132,7 @@ Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, con
       return page;
     }
   }
-  return fail(ErrorCode::incomplete, join(errors, "; ") + "; pass the admin addresses of all members");
+  return fail(ErrorCode::incomplete, join(errors, "; ") + "; check `lockstep cluster status`");
 }
 
 Result<void> resolve_command(const ResolveOptions& options) {
@@ -138,7 +142,8 @@ Result<void> resolve_command(const ResolveOptions& options) {
                                  : options.abandon ? "abandon"
                                  : options.fail    ? "fail"
                                                    : "discard";
-  LOCKSTEP_TRY(post_decision(options.admins, "resolve",
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  LOCKSTEP_TRY(post_decision(members, "resolve",
                              fmt::format("call={}&resolution={}", url_encode(options.call, "-_."), resolution)));
   if (options.json)
     print_json_line({{"schema", "lockstep.resolve/1"}, {"call", options.call}, {"resolution", resolution}});
@@ -148,7 +153,8 @@ Result<void> resolve_command(const ResolveOptions& options) {
 }
 
 Result<void> unban_command(const SkipOptions& options) {
-  LOCKSTEP_TRY(post_decision(options.admins, "unban", "invocation=" + url_encode(options.invocation, ".")));
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  LOCKSTEP_TRY(post_decision(members, "unban", "invocation=" + url_encode(options.invocation, ".")));
   if (options.json)
     print_json_line({{"schema", "lockstep.unban/1"}, {"invocation", options.invocation}});
   else
@@ -166,7 +172,8 @@ struct CompactOptions {
 Result<void> compact_command(const CompactOptions& options) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   const std::string query = "actor=" + url_encode(options.actor, "-_.");
-  nlohmann::json page = LOCKSTEP_TRY(post_decision(options.admins, "compact", query));
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  nlohmann::json page = LOCKSTEP_TRY(post_decision(members, "compact", query));
   const std::vector<std::string> leader{page["admin"].get<std::string>()};
   while (page["outcome"] == "waiting" && page["attempt"].is_string() && std::chrono::steady_clock::now() < deadline) {
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
@@ -190,33 +197,33 @@ Result<void> compact_command(const CompactOptions& options) {
 
 }  // namespace
 
-void add_compact(cli::Command parent) {
+void add_compact(cli::Command cluster) {
   auto options = std::make_shared<CompactOptions>();
-  cli::Command command = parent.add("compact", "Release an actor's freed memory, and remove its erased keys",
-                                    [options] { return conclude(compact_command(*options)); });
+  cli::Command command = cluster.add("compact", "Release an actor's freed memory, and remove its erased keys",
+                                     [options] { return conclude(compact_command(*options)); });
   command.text("ACTOR", &options->actor, "TYPE/KEY, such as kv.Database/0").required();
-  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  add_admin_list(command, &options->admins);
   command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the result", 1, 3'600'000).show_default();
   add_admin_options(command);
   command.json_flag(&options->json);
 }
 
-void add_unban(cli::Command parent) {
+void add_unban(cli::Command recover) {
   auto options = std::make_shared<SkipOptions>();
-  cli::Command command = parent.add("unban", "End the ban that a crashing handler has caused",
-                                    [options] { return conclude(unban_command(*options)); });
-  command.text("INVOCATION", &options->invocation, "ID from `cluster status`, such as 812.5.1").required();
-  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  cli::Command command = recover.add("unban", "End the ban that a crashing handler has caused",
+                                     [options] { return conclude(unban_command(*options)); });
+  command.text("INVOCATION", &options->invocation, "ID that `recover` prints, such as 812.5.1").required();
+  add_admin_list(command, &options->admins);
   add_admin_options(command);
   command.json_flag(&options->json);
 }
 
-void add_resolve(cli::Command parent) {
+void add_resolve(cli::Command recover) {
   auto options = std::make_shared<ResolveOptions>();
-  cli::Command command = parent.add("resolve", "End a stuck call, timer or upgraded(), whose handler keeps trapping",
-                                    [options] { return conclude(resolve_command(*options)); });
-  command.text("ID", &options->call, "ID from `cluster status`, such as shop.Order/7#16777216").required();
-  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  cli::Command command = recover.add("resolve", "End a stuck call, timer or upgraded(), whose handler keeps trapping",
+                                     [options] { return conclude(resolve_command(*options)); });
+  command.text("ID", &options->call, "ID that `recover` prints, such as shop.Order/7#16777216").required();
+  add_admin_list(command, &options->admins);
   command.flag("--retry", &options->retry, "Run the handler again now, even if it was skipped");
   command.flag("--abandon", &options->abandon,
                "Run failed() with TrapKind::abandoned instead of answered(), which says that the callee has committed");
@@ -227,14 +234,13 @@ void add_resolve(cli::Command parent) {
   command.json_flag(&options->json);
 }
 
-void add_skip(cli::Command parent) {
+void add_skip(cli::Command recover) {
   auto options = std::make_shared<SkipOptions>();
-  cli::Command command = parent.add("skip", "Permanently skip a handler invocation that crashes the program",
-                                    [options] { return skip_command(*options); });
-  command.text("INVOCATION", &options->invocation, "ID reported by the halted node, such as 812.5.1").required();
+  cli::Command command = recover.add("skip", "Permanently skip a handler invocation that crashes the program",
+                                     [options] { return skip_command(*options); });
+  command.text("INVOCATION", &options->invocation, "ID that `recover` prints, such as 812.5.1").required();
   command.text("--data", &options->data, "Data directory of a stopped node");
-  add_admin_list(command, &options->admins,
-                 "Admin addresses (HOST:PORT) of cluster members; one halted member suffices");
+  add_admin_list(command, &options->admins);
   command.flag("--confirm", &options->is_confirmed,
                "Skip it even if clients may have seen results of its batch, which can then change");
   add_admin_options(command);

@@ -22,6 +22,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -370,13 +371,17 @@ Result<ExitCode> list_checkpoints(std::vector<HashSource> sources, const HashCom
   return verdict.reason.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
-Result<ExitCode> hash_compare_command(const HashCompareOptions& options) {
+Result<ExitCode> hash_compare_command(HashCompareOptions options) {
+  const std::size_t needed_sources = options.last == 0 ? 2 : 1;
+  if (options.sources.empty() && options.admins.size() < needed_sources)
+    options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
+
   std::vector<std::string> names = options.sources;
   for (const std::string& admin : options.admins) {
     LOCKSTEP_TRY(parse_admin_address(admin));
     names.push_back(admin);
   }
-  if (names.size() < (options.last == 0 ? 2U : 1U))
+  if (names.size() < needed_sources)
     return fail(ErrorCode::usage,
                 "specify at least two sources with --data or --admin, or one source and --last N to list its hashes");
   LOCKSTEP_TRY(require_distinct_sources(names));
@@ -429,19 +434,18 @@ HashSource load_hash_source(const std::string& name, int timeout_ms) {
   if (!source.error && source.checkpoints.empty())
     source.error = Error{ErrorCode::incomplete,
                          source.lost.empty()
-                             ? "no checkpoint yet; send more requests, or run `lockstep snapshot take` on the leader"
+                             ? "no checkpoint yet; send more requests, or run `lockstep cluster snapshot` on the leader"
                              : source.lost};
   return source;
 }
 
-void add_hash(cli::Command parent) {
+void add_compare(cli::Command cluster) {
   auto options = std::make_shared<HashCompareOptions>();
-  cli::Command command = parent.add("hash", "Compare state hashes")
-                             .add("compare", "Compare nodes or data directories at their latest common checkpoint",
-                                  [options] { return conclude(hash_compare_command(*options)); });
+  cli::Command command = cluster.add("compare", "Compare the state hashes of nodes or data directories",
+                                     [options] { return conclude(hash_compare_command(*options)); });
   command.list("SOURCE,--data", &options->sources, "Data directories; without the flag, also admin addresses");
-  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT) of running nodes");
-  command.integer("--at", &options->at_batch, "Compare at this batch", 1);
+  add_admin_list(command, &options->admins);
+  command.integer("--batch", &options->at_batch, "Compare at this batch (default: the latest common checkpoint)", 1);
   command.integer("--last", &options->last, "List the last N checkpoints side by side; one source suffices", 1,
                   UINT32_MAX);
   command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each node", 1, 600'000);

@@ -7,6 +7,7 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <utility>
 
 #include "backup/backup.hpp"
 #include "backup/fetch.hpp"
@@ -40,19 +41,52 @@ namespace {
 
 Result<void> require_no_backup(const std::string& data) {
   if (!Backup::is_at(data)) return {};
-  return fail(ErrorCode::usage, fmt::format("{} is a backup; use `backup status` or `backup verify`", data));
+  return fail(ErrorCode::usage, fmt::format("{} is a backup; --follow needs the data directory of a node", data));
 }
 
-struct JournalDumpOptions {
+/// The records that RANGE, --from and --to select.
+struct RecordSelection {
+  std::string range;  ///< See parse_seq_range().
+  std::string from;
+  std::string to;
+  std::string since;  ///< This and `until` are for limit_to_times().
+  std::string until;
+
+  void add_options(cli::Command command) {
+    command.text("RANGE", &range, "Sequence numbers: N, A..B (B excluded), A..end, or -N..end for the last N records");
+    command.text("--from", &from, "First sequence number or timestamp to include");
+    command.text("--to", &to, "Last sequence number or timestamp to include");
+  }
+
+  /// Moves `from` and `to` into the other fields.
+  Result<void> resolve_bounds() {
+    const std::optional<std::int64_t> from_ns = parse_timestamp(from);
+    const std::optional<std::int64_t> to_ns = parse_timestamp(to);
+    if (from_ns) since = std::exchange(from, "");
+    if (to_ns) until = time_text(*to_ns + 1);
+    if (to_ns) to.clear();
+    if (from.empty() && to.empty()) return {};
+
+    const std::optional<std::uint64_t> last_seq = parse_decimal<std::uint64_t>(to);
+    const bool is_from_valid = from.empty() || from == "start" || parse_decimal<std::uint64_t>(from);
+    if (!is_from_valid || !(to.empty() || to == "end" || last_seq))
+      return fail(ErrorCode::usage,
+                  fmt::format("'{}' is not a timestamp such as 2026-01-07T10:36:02Z, or a sequence number",
+                              is_from_valid ? to : from));
+    if (!range.empty())
+      return fail(ErrorCode::usage, "give the sequence numbers either as RANGE, or with --from and --to");
+    range = fmt::format("{}..{}", from.empty() ? "start" : from, last_seq ? std::to_string(*last_seq + 1) : "end");
+    return {};
+  }
+};
+
+struct JournalDumpOptions : RecordSelection {
   std::string data;
-  std::string range;                ///< Sequence numbers to print; see parse_seq_range().
   std::string message_type;         ///< Substring filter on the type name.
   std::string actor;                ///< TYPE or TYPE/KEY.
   std::vector<std::string> fields;  ///< NAME=VALUE.
   std::optional<std::uint64_t> principal;
   std::string idempotency_key;
-  std::string since;
-  std::string until;
   std::uint64_t limit = 0;            ///< Maximum number of records to print; 0 means no limit.
   std::optional<std::uint64_t> last;  ///< Start this many records before the end.
   bool follow = false;
@@ -335,8 +369,9 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
 }
 
 Result<ExitCode> journal_dump_command(JournalDumpOptions options) {
+  LOCKSTEP_TRY(options.resolve_bounds());
   if (options.follow && !(options.range.empty() && options.since.empty() && options.until.empty()))
-    return fail(ErrorCode::usage, "--follow starts at the end of the journal; remove RANGE, --since and --until");
+    return fail(ErrorCode::usage, "--follow starts at the end of the journal; remove RANGE, --from and --to");
   if (!options.follow && options.last == 0U)
     return fail(ErrorCode::usage, "--last must be at least 1 without --follow");
   if (options.follow) LOCKSTEP_TRY(require_no_backup(options.data));
@@ -355,10 +390,7 @@ void add_journal_dump(cli::Command parent) {
   cli::Command command =
       parent.add("dump", "Print decoded messages", [options] { return conclude(journal_dump_command(*options)); });
   command.data_directory(&options->data, "Data directory or backup", &options->range);
-  command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
-  command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
-  command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
-  command.text("--until", &options->until, "Print only records before this time");
+  options->add_options(command);
   command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
   command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
   command.list("--field", &options->fields, "Print only messages with this NAME=VALUE at any depth; can be repeated");
@@ -372,12 +404,9 @@ void add_journal_dump(cli::Command parent) {
   command.flag("--json", &options->json, "Print one JSON object per line");
 }
 
-struct JournalCutOptions {
-  std::string from;
-  std::string to;
-  std::string range;
-  std::string since;
-  std::string until;
+struct JournalCutOptions : RecordSelection {
+  std::string data;
+  std::string out;
   bool new_snapshot = false;
   bool json = false;
 };
@@ -385,15 +414,15 @@ struct JournalCutOptions {
 Result<SeqRange> range_to_cut(Disk& disk, const JournalCutOptions& options) {
   std::uint64_t last_seq = 0;
   if (options.range.contains('-') || options.range.contains("end")) {
-    const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.from, InspectDepth::blocks));
+    const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
     last_seq = info.last.seq;
   }
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   if (options.range.starts_with("start..")) {  // In a pruned journal, "start" is just after the oldest snapshot.
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.from));
+    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
     range.first = std::min(directory.first().seq + 1, range.last);
   }
-  return limit_to_times(range, options.since, options.until, disk, options.from);
+  return limit_to_times(range, options.since, options.until, disk, options.data);
 }
 
 Result<std::uint64_t> write_new_snapshot(Disk& disk, const Application* application, const SliceRequest& request) {
@@ -419,10 +448,11 @@ void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Sli
 }
 
 Result<Slice> cut(const Application* application, JournalCutOptions options) {
-  LOCKSTEP_TRY(fetch_with_progress(options.from, BackupPart::of(options.range, options.since, options.until)));
+  LOCKSTEP_TRY(options.resolve_bounds());
+  LOCKSTEP_TRY(fetch_with_progress(options.data, BackupPart::of(options.range, options.since, options.until)));
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
-  SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};
+  SliceRequest request{.from = options.data, .to = options.out, .first_seq = range.first, .last_seq = range.last};
   const bool is_to_end = options.range.ends_with("..end") && options.until.empty();
   if (is_to_end) {
     ++request.last_seq;  // Also copy trailing batches that fire timers but hold no records.
@@ -445,8 +475,8 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
   if (!slice) return report(slice.error());
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
-                       {"from", options.from},
-                       {"to", options.to},
+                       {"from", options.data},
+                       {"to", options.out},
                        {"first_batch", slice->before.index + 1},
                        {"last_batch", slice->last.index},
                        {"first_seq", slice->before.seq + 1},
@@ -456,11 +486,11 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
     if (slice->snapshot) out["snapshot"] = *slice->snapshot;
     print_json_line(out);
   } else if (slice->last.seq == slice->before.seq) {
-    fmt::print("{}: copied the snapshot of batch {} (seq {}) and {} with no records\n", options.to,
+    fmt::print("{}: copied the snapshot of batch {} (seq {}) and {} with no records\n", options.out,
                with_separators(slice->before.index), with_separators(slice->before.seq),
                pluralize(slice->last.index - slice->before.index, "batch"));
   } else {
-    fmt::print("{}: batches {}..{}   seq {}..{}   {}\n", options.to, with_separators(slice->before.index + 1),
+    fmt::print("{}: batches {}..{}   seq {}..{}   {}\n", options.out, with_separators(slice->before.index + 1),
                with_separators(slice->last.index), with_separators(slice->before.seq + 1),
                with_separators(slice->last.seq),
                slice->snapshot ? fmt::format("after the snapshot of batch {}", with_separators(*slice->snapshot))
@@ -471,16 +501,12 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
 
 void add_journal_cut(cli::Command parent, const Application* application) {
   auto options = std::make_shared<JournalCutOptions>();
-  cli::Command command = parent.add("cut", "Copy a range of the journal to a new data directory",
-                                    [=] { return journal_cut_command(application, *options); });
-  command.data_directory(&options->from, "Source data directory or backup; not modified", &options->range);
-  command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
-  command.text("--range", &options->range,
-               "Same as RANGE, but also accepts -N..end (the last N records); "
-               "-1..end starts at the newest snapshot");
-  command.text("-o,--out", &options->to, "Directory to create").required();
-  command.text("--since", &options->since, "Copy the records from this time on, such as 2026-01-07T10:36:00Z");
-  command.text("--until", &options->until, "Copy the records before this time");
+  cli::Command command =
+      parent.add("cut", "Copy whole batches to a new data directory; the range -1..end starts at the newest snapshot",
+                 [=] { return journal_cut_command(application, *options); });
+  command.data_directory(&options->data, "Source data directory or backup; not modified", &options->range);
+  options->add_options(command);
+  command.text("-o,--out", &options->out, "Directory to create").required();
   command.flag("--new-snapshot", &options->new_snapshot,
                "Start the copy with a new snapshot, made by replaying up to RANGE; needs actor code");
   command.json_flag(&options->json);
@@ -558,17 +584,6 @@ ExitCode journal_repair_command(const JournalRepairOptions& options) {
   return repaired->valid ? ExitCode::success : ExitCode::corrupt;
 }
 
-void add_journal_repair(cli::Command parent) {
-  auto options = std::make_shared<JournalRepairOptions>();
-  cli::Command command =
-      parent.add("repair", "Rebuild corrupt journal metadata on a stopped node; originals are kept as *.bad",
-                 [options] { return journal_repair_command(*options); });
-  command.data_directory(&options->data, "Data directory");
-  command.flag("--accept-tail", &options->accept_tail,
-               "Truncate a corrupt journal tail. This can discard acknowledged writes");
-  command.json_flag(&options->json);
-}
-
 struct JournalInspectOptions {
   std::string data;
   bool quick = false;
@@ -642,7 +657,7 @@ void print_snapshot(const InspectedSnapshot& snapshot) {
              pluralize(header.arena_count, "arena"), with_separators(header.total_bytes));
 }
 
-/// What `journal info` or `journal verify` has read.
+/// What `info` or `verify --files` has read.
 struct JournalReport {
   std::optional<JournalInfo> journal = {};
   std::optional<DataDirectory> directory = {};
@@ -729,8 +744,17 @@ void print_journal_summary(const JournalInfo& info, const std::string& data) {
   fmt::print("chain      {}\n", info.last.chain.short_hex());
 }
 
-Result<ExitCode> journal_info_command(const JournalInspectOptions& options) {
-  LOCKSTEP_TRY(require_no_backup(options.data));
+Result<ExitCode> print_snapshot_info(const JournalInspectOptions& options) {
+  PosixDisk disk;
+  const JournalReport found{.snapshots = {inspect_snapshot(disk, options.data, SnapshotCheck::header)}};
+  options.json ? print_report_as_json(found, options.data) : print_snapshots_and_findings(found);
+  return found.exit_code();
+}
+
+Result<ExitCode> info_command(const JournalInspectOptions& options) {
+  if (Backup::is_at(options.data)) return print_backup_info(options.data, options.json);
+  if (options.data.ends_with(".snp")) return print_snapshot_info(options);
+
   PosixDisk disk;
   JournalReport found;
   if (!options.quick) found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
@@ -771,44 +795,54 @@ void print_verification(const JournalReport& found) {
   fmt::print("{}\n", found.journal && !found.journal->findings.empty() ? "ok, with notes" : "ok");
 }
 
-Result<ExitCode> journal_verify_command(const JournalInspectOptions& options) {
-  LOCKSTEP_TRY(require_no_backup(options.data));
+}  // namespace
+
+Result<ExitCode> verify_files(const std::string& path, bool json, CleanReport clean) {
   PosixDisk disk;
   JournalReport found;
-  if (options.data.ends_with(".snp")) {
-    found.snapshots = {inspect_snapshot(disk, options.data, SnapshotCheck::contents)};
+  if (path.ends_with(".snp")) {
+    found.snapshots = {inspect_snapshot(disk, path, SnapshotCheck::contents)};
   } else {
-    const auto snapshots = inspect_snapshots(disk, options.data, SnapshotCheck::contents);
+    const auto snapshots = inspect_snapshots(disk, path, SnapshotCheck::contents);
     if (snapshots) found.snapshots = *snapshots;
     const auto verify_once = [&](const SnapshotReader& snapshot) -> Result<void> {
       const auto known = std::ranges::find(found.snapshots, snapshot.path(), &InspectedSnapshot::path);
       if (known != found.snapshots.end() && !known->error) return {};
       return verify_snapshot(disk, snapshot.path());
     };
-    found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::state, verify_once));
+    found.journal = LOCKSTEP_TRY(inspect_journal(disk, path, InspectDepth::state, verify_once));
     if (!snapshots) return std::unexpected(snapshots.error());
   }
-  options.json ? print_report_as_json(found, options.data) : print_verification(found);
+
+  if (clean == CleanReport::omit && found.exit_code() == ExitCode::success) return ExitCode::success;
+  json ? print_report_as_json(found, path) : print_verification(found);
   return found.exit_code();
 }
 
-}  // namespace
+void add_info(cli::Command parent) {
+  auto options = std::make_shared<JournalInspectOptions>();
+  cli::Command info = parent.add("info", "Show what a data directory, a backup or a snapshot holds",
+                                 [options] { return conclude(info_command(*options)); });
+  info.text("PATH,--data", &options->data, "Data directory, backup or snapshot file (*.snp)").required();
+  info.flag("--quick", &options->quick, "For a data directory: show only the snapshots and what a replay can reach");
+  info.json_flag(&options->json);
+}
+
+void add_journal_repair(cli::Command recover) {
+  auto options = std::make_shared<JournalRepairOptions>();
+  cli::Command command =
+      recover.add("journal", "Rebuild corrupt journal metadata on a stopped node; originals are kept as *.bad",
+                  [options] { return journal_repair_command(*options); });
+  command.data_directory(&options->data, "Data directory");
+  command.flag("--accept-tail", &options->accept_tail,
+               "Truncate a corrupt journal tail. This can discard acknowledged writes");
+  command.json_flag(&options->json);
+}
 
 void add_journal(cli::Command parent, const Application* application) {
-  cli::Command group = parent.add("journal", "Inspect, copy or repair a journal and its snapshots");
-  auto options = std::make_shared<JournalInspectOptions>();
-  cli::Command info = group.add("info", "Show segments, batch ranges, snapshots and the state of the tail",
-                                [options] { return conclude(journal_info_command(*options)); });
-  info.data_directory(&options->data, "Data directory");
-  info.flag("--quick", &options->quick, "Show only the snapshots and the range that a replay can reach");
-  info.json_flag(&options->json);
-  cli::Command verify = group.add("verify", "Verify checksums, the hash chain, records and snapshots",
-                                  [options] { return conclude(journal_verify_command(*options)); });
-  verify.data_directory(&options->data, "Data directory, or one snapshot file (*.snp)");
-  verify.json_flag(&options->json);
+  cli::Command group = parent.add("journal", "Print or copy the records of a journal");
   add_journal_dump(group);
   add_journal_cut(group, application);
-  add_journal_repair(group);
 }
 
 }  // namespace lockstep

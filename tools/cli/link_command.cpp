@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The `link` command, which runs a Relay on real connections.
+// `cluster link`, which runs a Relay on real connections.
 
 #include <fmt/format.h>
 #include <poll.h>
@@ -366,7 +366,8 @@ Result<void> resume_links(const LinkOptions& options) {
   if (!options.json)
     std::puts(
         options.is_confirmed
-            ? "Correct the lost calls with requests of your own. End each call in doubt with `lockstep resolve`."
+            ? "Correct the lost calls with requests of your own. End each call in doubt with `lockstep recover "
+              "resolve`."
             : "Nothing has changed. To resume without running any of these calls, repeat the command with --confirm.");
   return {};
 }
@@ -379,10 +380,10 @@ Result<void> link_command(const LinkOptions& options) {
 
 }  // namespace
 
-void add_link(cli::Command parent) {
+void add_link(cli::Command cluster) {
   auto options = std::make_shared<LinkOptions>();
   cli::Command command =
-      parent.add("link", "Relay the calls between groups", [options] { return conclude(link_command(*options)); });
+      cluster.add("link", "Relay the calls between groups", [options] { return conclude(link_command(*options)); });
   command.list("GROUP", &options->groups, "Name and client addresses of each group, such as eu=eu1:7070,eu2:7070")
       .required();
   options->connection.add_to(command);

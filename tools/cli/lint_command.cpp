@@ -51,10 +51,10 @@ ExitCode lint_command(const Application& application, bool as_json) {
 
 }  // namespace
 
-void add_lint(cli::Command parent, const Application& application) {
+void add_lint(cli::Command dev, const Application& application) {
   auto json = std::make_shared<bool>();
-  cli::Command command = parent.add("lint", "List the nondeterministic code that handlers can reach",
-                                    [&application, json] { return lint_command(application, *json); });
+  cli::Command command = dev.add("lint", "List the nondeterministic code that handlers can reach",
+                                 [&application, json] { return lint_command(application, *json); });
   command.json_flag(json.get());
   command.set_footer(
       "To accept a finding, add this comment above its line: // lockstep-lint: allow RULE: REASON\n"

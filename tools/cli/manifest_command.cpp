@@ -1,6 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands that describe a program: `manifest` and `openapi`.
-
 #include <fmt/format.h>
 
 #include <cerrno>
@@ -23,6 +21,7 @@ struct ManifestOptions {
   std::string path;
   std::string old_path;
   std::string out_file;
+  bool prints_openapi = false;
   bool json = false;
 };
 
@@ -66,7 +65,17 @@ ExitCode diff_manifests(const Manifest& before, const Manifest& after, bool json
   return changes.empty() ? ExitCode::success : ExitCode::incompatible;
 }
 
+Result<ExitCode> print_openapi(const ManifestOptions& options) {
+  if (options.application == nullptr) return fail_without_actor_code("manifest --openapi");
+  if (!options.path.empty() || !options.old_path.empty() || !options.out_file.empty())
+    return fail(ErrorCode::usage, "--openapi prints the document of this program; remove PATH, --diff and --out");
+  fmt::print("{}\n", http::openapi_document(*options.application));
+  return ExitCode::success;
+}
+
 Result<ExitCode> manifest_command(const ManifestOptions& options) {
+  if (options.prints_openapi) return print_openapi(options);
+
   const Manifest manifest = LOCKSTEP_TRY(chosen_manifest(options.application, options.path));
   if (!options.out_file.empty()) LOCKSTEP_TRY(save_manifest(manifest, options.out_file));
   if (!options.old_path.empty()) {
@@ -88,14 +97,8 @@ void add_manifest(cli::Command parent, const Application* application) {
   command.text("--diff", &options->old_path,
                "List the changes since this data directory, snapshot or saved manifest; exit with 4 if there are any");
   command.text("-o,--out", &options->out_file, "Save the manifest in this file, for `upgrade --check`");
+  command.flag("--openapi", &options->prints_openapi, "Print the OpenAPI document of the HTTP interface instead");
   command.json_flag(&options->json);
-}
-
-void add_openapi(cli::Command parent, const Application& application) {
-  parent.add("openapi", "Print the OpenAPI document of the HTTP interface, as JSON", [&application] {
-    fmt::print("{}\n", http::openapi_document(application));
-    return ExitCode::success;
-  });
 }
 
 }  // namespace lockstep

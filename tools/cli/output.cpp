@@ -16,6 +16,7 @@
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "runtime/core/periodic_thread.hpp"
+#include "server/admin/admin_client.hpp"
 
 namespace lockstep {
 
@@ -98,7 +99,7 @@ ExitCode report_verification(const Verification& verification, const std::string
              "DIVERGED: this replay does not show what the node computed: {}\n"
              "Use the build that wrote the journal. If this is that build, run: {}\n"
              "If two members of a cluster differ, `replay bisect` shows the values that each one computed.\n",
-             verification.reason, next_command("replay verify --matrix", data));
+             verification.reason, next_command("verify --matrix", data));
   return ExitCode::different;
 }
 
@@ -135,8 +136,17 @@ std::string per_second_text(double rate) {
 }
 
 std::string unfence_command(const std::vector<std::string>& admins) {
-  return fmt::format("{} cluster unfence --admin {}", shell_word(program_invocation_name),
-                     join(admins, " ", shell_word));
+  return admin_command("recover unfence", admins);
+}
+
+std::string admin_command(std::string_view arguments, const std::vector<std::string>& admins) {
+  std::string command = fmt::format("{} {}", shell_word(program_invocation_name), arguments);
+  if (!admins.empty()) command += " --admin " + join(admins, " ", shell_word);
+
+  const auto& [token_file, ca_file] = admin_credentials();
+  if (!token_file.empty()) command += " --token-file " + shell_word(token_file);
+  if (!ca_file.empty()) command += " --tls-ca " + shell_word(ca_file);
+  return command;
 }
 
 std::string next_command(std::string_view arguments, const std::string& data) {

@@ -75,6 +75,8 @@ ExitCode report_withheld(const Verification& verification, const std::string& da
 
 /// Builds a command line to suggest to the user: "PROGRAM ARGUMENTS --data DATA", where PROGRAM is argv[0].
 [[nodiscard]] std::string next_command(std::string_view arguments, const std::string& data);
+/// Builds "PROGRAM ARGUMENTS", with this command's options for the admin port. `admins` may be empty.
+[[nodiscard]] std::string admin_command(std::string_view arguments, const std::vector<std::string>& admins);
 /// Returns the command line that brings back the fenced members among `admins`.
 [[nodiscard]] std::string unfence_command(const std::vector<std::string>& admins);
 

@@ -5,7 +5,9 @@
 
 #include <CLI/CLI.hpp>
 #include <algorithm>
+#include <cerrno>
 #include <charconv>
+#include <map>
 #include <sstream>
 #include <utility>
 
@@ -66,6 +68,76 @@ std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const
     break;
   }
   return fmt::format("{}; run `{} --help` for usage", what, path);
+}
+
+/// Omits the name of the value from a positional argument, which has a name of its own.
+class HelpFormatter final : public CLI::Formatter {
+ public:
+  std::string make_option(const CLI::Option* option, bool is_positional) const override {
+    is_positional_ = is_positional;
+    return Formatter::make_option(option, is_positional);
+  }
+
+  std::string make_option_opts(const CLI::Option* option) const override {
+    if (!is_positional_) return Formatter::make_option_opts(option);
+    return fmt::format("{}{}", option->get_expected_max() > 1 ? " ..." : "", option->get_required() ? " REQUIRED" : "");
+  }
+
+ private:
+  mutable bool is_positional_ = false;
+};
+
+/// Fails if an option comes before a subcommand, because it would not apply to that subcommand.
+Result<void> require_options_last(const CLI::App& command) {
+  for (const CLI::App* const subcommand : command.get_subcommands()) {
+    if (!command.parse_order().empty())
+      return fail(ErrorCode::usage,
+                  fmt::format("put {} after '{}'", command.parse_order().front()->get_name(), subcommand->get_name()));
+    LOCKSTEP_TRY(require_options_last(*subcommand));
+  }
+  return {};
+}
+
+std::vector<CLI::App*> subcommands_of(CLI::App& command) {
+  return command.get_subcommands([](CLI::App*) { return true; });
+}
+
+void name_values_in(CLI::App& command, std::span<const std::pair<std::string_view, std::string_view>> names) {
+  for (CLI::Option* const option : command.get_options([](CLI::Option*) { return true; })) {
+    if (option->get_type_name().empty() || option->get_type_size() == 0) continue;
+
+    const std::string flag = option->get_lnames().empty() ? "" : "--" + option->get_lnames().front();
+    const auto named = std::ranges::find(names, flag, &std::pair<std::string_view, std::string_view>::first);
+    if (named != names.end())
+      option->type_name(std::string(named->second));
+    else if (option->get_type_name().starts_with("UINT") || option->get_type_name().starts_with("INT"))
+      option->type_name("N");
+  }
+  for (CLI::App* const subcommand : subcommands_of(command)) name_values_in(*subcommand, names);
+}
+
+/// Returns the command that a command line runs, or null if there is none.
+CLI::App* command_of(CLI::App& root, std::string_view line) {
+  CLI::App* command = &root;
+  std::istringstream words{std::string(line)};
+  for (std::string word; words >> word;) {
+    const std::vector<CLI::App*> subcommands = subcommands_of(*command);
+    const auto named = std::ranges::find(subcommands, word, [](const CLI::App* each) { return each->get_name(); });
+    if (named == subcommands.end()) break;
+    command = *named;
+  }
+  return command == &root || command->get_require_subcommand_min() != 0 ? nullptr : command;
+}
+
+/// Puts the examples before the footers of `command` and of the commands below it. Returns those of `command`.
+std::string show_examples(CLI::App& command, std::map<const CLI::App*, std::string>& examples) {
+  std::string text = examples[&command];
+  for (CLI::App* const subcommand : subcommands_of(command)) {
+    const std::string inner = show_examples(*subcommand, examples);
+    if (text.empty()) text = inner;
+  }
+  if (!text.empty()) command.footer(fmt::format("Examples:\n{}\n{}", text, command.get_footer()));
+  return text;
 }
 
 }  // namespace
@@ -162,15 +234,28 @@ void Command::data_directory(std::string* target, const char* help, std::string*
     if (next != nullptr && values.size() == 2) *next = values.front();
     return values.size() <= 2;
   };
-  CLI::Option* option = app_->add_option("DIR,--data", std::move(store), help)->type_name("TEXT")->required();
+  CLI::Option* option = app_->add_option("DIR,--data", std::move(store), help)->type_name("DIR")->required();
   if (next != nullptr) option->take_all();
 }
 
 Parser::Parser(const char* description, const char* name) : app_(std::make_unique<CLI::App>(description, name)) {
+  app_->formatter(std::make_shared<HelpFormatter>());
   app_->require_subcommand(1);
 }
 
 Parser::~Parser() = default;
+
+void Parser::name_values(std::span<const std::pair<std::string_view, std::string_view>> names) {
+  name_values_in(*app_, names);
+}
+
+void Parser::add_examples(std::span<const std::string_view> examples) {
+  std::map<const CLI::App*, std::string> texts;
+  for (const std::string_view line : examples)
+    if (const CLI::App* const command = command_of(*app_, line))
+      texts[command] += fmt::format("  {} {}\n", program_invocation_short_name, line);
+  show_examples(*app_, texts);
+}
 
 Result<ExitCode> Parser::run(int argc, char** argv) {
   try {
@@ -182,6 +267,7 @@ Result<ExitCode> Parser::run(int argc, char** argv) {
     fmt::print("{}", text.str());
     return ExitCode::success;
   }
+  LOCKSTEP_TRY(require_options_last(*app_));
   return selected_();
 }
 

@@ -12,7 +12,10 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
+#include <string_view>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -92,6 +95,12 @@ class Parser {
   ~Parser();
 
   [[nodiscard]] Command root() { return {app_.get(), &selected_}; }
+  /// Names the value of each flag in the help text, in all commands that have it. An entry is like {"--data", "DIR"}.
+  /// Call this function and the next one after adding the commands.
+  void name_values(std::span<const std::pair<std::string_view, std::string_view>> names);
+  /// Adds each command line, which omits the program's name, to the help text of the command that it runs. A group of
+  /// commands without an example gets that of its first command. Ignores the lines of unknown commands.
+  void add_examples(std::span<const std::string_view> examples);
   /// Runs the selected command's action, or prints the help text or version. Fails if the arguments are invalid.
   [[nodiscard]] Result<ExitCode> run(int argc, char** argv);
 

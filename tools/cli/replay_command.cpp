@@ -20,17 +20,12 @@
 
 #include "backup/fetch.hpp"
 #include "base/child_process.hpp"
-#include "base/clock.hpp"
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
-#include "base/host_limits.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
-#include "replay/checks/full_replay.hpp"
-#include "replay/checks/invariant_checker.hpp"
-#include "replay/checks/matrix.hpp"
 #include "replay/checks/replay_stream.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/replayer.hpp"
@@ -49,87 +44,11 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_options.hpp"
+#include "tools/cli/replay_output.hpp"
 #include "tools/cli/shadow_command.hpp"
 
 namespace lockstep {
 namespace {
-
-/// Prints the start of a message's text as an indented line.
-void print_message(std::string_view text) {
-  const std::string start = fmt::format("{:.500}", text);
-  fmt::print("  {}{}\n", start, start.size() < text.size() ? " [...]" : "");
-}
-
-/// Builds the argument for JsonStream::finish(): the schema name, and a command's summary or error.
-template <class Summary>
-nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) {
-  nlohmann::json members = summary ? nlohmann::json(*summary) : nlohmann::json{{"error", summary.error().message}};
-  members["schema"] = schema;
-  return members;
-}
-
-/// Runs `compare` on the data directory `data` and shows a progress bar. If `json` is set, also prints the result or
-/// the error as JSON.
-template <class Report, class Options>
-Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
-                              const Application& application, const std::string& data, Options options, bool json) {
-  constexpr std::uint64_t steps = 1000;
-  Progress progress("comparing", "steps", steps);
-  options.progress = [&](double fraction) { progress.update(static_cast<std::uint64_t>(fraction * steps)); };
-  PosixDisk disk;
-  const auto directory = DataDirectory::open(disk, data, application);
-  Result<Report> result = directory ? compare(*directory, options) : std::unexpected(directory.error());
-  progress.finish();
-  if (json)
-    print_json_line(result ? nlohmann::json(*result)
-                           : nlohmann::json{{"verdict", "failed"}, {"error", result.error().message}});
-  return result;
-}
-
-std::string compared_range(const BaselineReplay& baseline) {
-  return fmt::format("{} from seq {} to seq {}", pluralize(baseline.invocations, "invocation"), baseline.from.seq + 1,
-                     baseline.to.seq);
-}
-
-void print_variation_details(const VariationResult& result) {
-  const Variation& variation = result.variation;
-  if (!result.reason.empty()) fmt::print("\n{}: {}\n", variation.name, result.reason);
-  for (const InvocationDifference& finding : result.findings) {
-    fmt::print("\n{}: ", variation.name);
-    if (variation.name == "calls") {
-      fmt::print("{}\n", finding.heading());
-      for (const DifferingResult& call : finding.results) fmt::print("  {}\n", call.other.value_or(""));
-    } else {
-      fmt::print("{}\n", finding.text("baseline", variation.name));
-      fmt::print("  look for {}\n", variation.likely_cause);
-    }
-  }
-}
-
-void print_matrix(const MatrixReport& matrix, const std::string& data) {
-  constexpr std::array verdicts{"equal", "DIFFERS", "NOT COMPARED"};
-  fmt::print("replayed {}\n", compared_range(matrix.baseline));
-  const InvocationDifference* first = nullptr;
-  for (const VariationResult& result : matrix.results) {
-    std::string verdict = verdicts[static_cast<std::size_t>(result.verdict)];
-    if (!result.findings.empty()) {
-      const InvocationDifference& finding = result.findings.front();
-      verdict = fmt::format("{} at {}", result.variation.name == "calls" ? "FOUND" : verdict, finding.id.text());
-      if (first == nullptr || finding.id.batch < first->id.batch) first = &finding;
-    } else if (!result.same_as.empty()) {
-      verdict = fmt::format("differs as in {}", result.same_as);
-    }
-    fmt::print("  {:13} {:41} {}\n", result.variation.name, result.variation.change, verdict);
-  }
-  std::ranges::for_each(matrix.results, print_variation_details);
-  if (first != nullptr) {
-    fmt::print("\nnext: {}\n", next_command("replay gdb --at " + first->id.text(), data));
-  } else if (matrix.verdict() == Verification::Verdict::incomplete) {
-    fmt::print("\nINCOMPLETE: no difference was found, but a comparison did not run; use --skip NAME to omit it\n");
-  } else {
-    fmt::print("next: {} lint\n", shell_word(program_invocation_name));
-  }
-}
 
 void print_build_diff(const BuildDiff& diff, const std::string& data) {
   for (const InvocationDifference& found : diff.listed) fmt::print("{}\n", found.text("this build", "other build"));
@@ -173,16 +92,6 @@ struct ReplayDiffCommand {
   }
 };
 
-ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json) {
-  options.has_one_executor = application.has_transactions();
-  options.has_hosted_objects = application.has_hosted_objects();
-  const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
-  if (!matrix) return report(matrix.error());
-  if (!json) print_matrix(*matrix, data);
-  constexpr std::array codes{ExitCode::success, ExitCode::different, ExitCode::incomplete};
-  return codes[static_cast<std::size_t>(matrix->verdict())];
-}
-
 /// Adds `replay diff` and the internal command `replay stream`, which runs one replay in a child process.
 void add_replay_diff(cli::Command group, const Application& application) {
   auto diff = std::make_shared<ReplayDiffCommand>();
@@ -200,7 +109,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
       .show_default();
   command.flag("--follow", &diff->follows,
                "Keep comparing the new batches of a cluster (--admin) or a backup (--data)");
-  add_admin_list(command, &diff->admins, "With --follow: admin addresses of the members to read from");
+  add_admin_list(command, &diff->admins, "With --follow: admin address of any member of the cluster to read from");
   command.text("--monitoring", &diff->monitoring, "With --follow: serve /metrics at this HOST:PORT");
   add_backup_token_options(command);
   command.json_flag(&diff->json);
@@ -583,86 +492,6 @@ void add_replay_profile(cli::Command replay, const Application& application) {
   command.json_flag(&own->json);
 }
 
-struct CheckCommand {
-  const Application& application;
-  std::string data = {};
-  std::string from = "start";
-  std::string to = "end";
-  std::uint64_t every = 1;
-  bool json = false;
-
-  Result<HistoryCheck> check() {
-    constexpr std::int64_t patience_ns = 30'000'000'000;
-    if (!has_invariants(application))
-      return fail(ErrorCode::usage,
-                  "the actors declare no invariants; add `void invariants(lockstep::Invariants&) const` to one");
-    LOCKSTEP_TRY(fetch_with_progress(data, {from, to}));
-    PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data, application));
-    HistoryCheckOptions options{LOCKSTEP_TRY(directory.resolve_before(from)), 0, every};
-    const Position last = LOCKSTEP_TRY(directory.resolve(to));
-    if (last.batch < options.from.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
-    options.last_batch = last.batch;
-    Progress progress("checking", "messages", last.seq);
-    std::int64_t advice_ns = every == 1 ? SystemClock{}.steady_ns() + patience_ns : INT64_MAX;
-    options.on_progress = [&](std::uint64_t seq) {
-      progress.update(seq);
-      if (SystemClock{}.steady_ns() < advice_ns) return;
-      advice_ns = INT64_MAX;
-      progress.finish();
-      fmt::print(stderr, "note: for a faster check that finds only lasting violations, add --every 10000\n");
-    };
-    install_crash_handler();
-    return check_history(directory, application, options);
-  }
-
-  void print(const HistoryCheck& result) const {
-    if (const auto& violation = result.violation) {
-      const std::string culprit = result.is_at_start ? "already at " + result.from.text()
-                                  : result.seq != 0  ? fmt::format("first by seq {}", result.seq)
-                                                     : "first by a timer";
-      fmt::print("{} is broken {}{}{}\n", violation->subject(), culprit, violation->detail.empty() ? "" : ": ",
-                 violation->detail);
-      if (!result.cause.empty()) print_message(result.cause);
-      std::string next = fmt::format("state show --at {}", result.to.seq);
-      if (result.seq != 0 || result.invocation.is_valid())
-        next = "replay trace " + (result.seq != 0 ? std::to_string(result.seq) : result.invocation.text());
-      return fmt::print("next: {}\n", next_command(next, data));
-    }
-    for (const InvariantCount& count : result.counts)
-      fmt::print("invariant \"{}\" held in {}\n", count.name, pluralize(count.checks, "check"));
-    fmt::print("{} from seq {} to seq {}{}\n",
-               result.incomplete_reason.empty() ? "no invariant is broken"
-                                                : "INCOMPLETE: " + result.incomplete_reason + "; found no violation",
-               std::min(result.from.seq + 1, result.to.seq), result.to.seq,
-               every == 1 ? "" : fmt::format(", checked after one handler in {}", with_separators(every)));
-  }
-
-  ExitCode run() {
-    const auto result = check();
-    if (json) print_json_line(json_summary("lockstep.check/1", result));
-    if (!result) return report(result.error());
-    if (!json) print(*result);
-    if (!result->violation && !result->incomplete_reason.empty()) return ExitCode::incomplete;
-    const ExitCode verified = report_verification(result->verification, data);
-    return result->violation ? ExitCode::different : verified;
-  }
-};
-
-void add_replay_check(cli::Command replay, const Application& application) {
-  auto own = std::make_shared<CheckCommand>(application);
-  cli::Command command =
-      replay.add("check", "Find the first request that breaks an invariant", [own] { return own->run(); });
-  command.text("--data", &own->data, "Data directory or backup").required();
-  command.text("--from", &own->from, "Start with the batch of this sequence number or timestamp").show_default();
-  command.text("--to", &own->to, "Stop after the batch of this sequence number or timestamp").show_default();
-  command
-      .integer("--every", &own->every, "Check only after every Nth handler, then trace a violation back to its request",
-               1)
-      .show_default();
-  command.json_flag(&own->json);
-}
-
 struct BisectOptions {
   std::array<std::string, 2> paths;
   bool json = false;
@@ -717,7 +546,7 @@ void print_bisect_advice(const Bisection& found) {
                                                                               : "neither A nor B");
   if (!found.hosts_differ_in.empty()) fmt::print("The two hosts differ in: {}\n", join(found.hosts_differ_in, ", "));
   for (const std::string& fact : found.undetermined) fmt::print("Note: {}.\n", fact);
-  std::string next = found.cause == Bisection::Cause::memory ? "replay verify --checked" : "replay verify --matrix";
+  std::string next = found.cause == Bisection::Cause::memory ? "verify --checked" : "verify --matrix";
   if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
   fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));
 }
@@ -727,7 +556,7 @@ void print_differing_rebuilds(const Bisection& found) {
   fmt::print("DIVERGED in a rebuild; the hashes are equal up to batch {}\n", found.batches.after);
   if (!a.rebuild.empty()) fmt::print("On A, {}.\n", a.rebuild);
   if (!b.rebuild.empty()) fmt::print("On B, {}.\n", b.rebuild);
-  fmt::print("next: {}\n", next_command("replay verify --checked", a.path));
+  fmt::print("next: {}\n", next_command("verify --checked", a.path));
 }
 
 void print_bisection(const Application& application, const Bisection& found) {
@@ -814,218 +643,6 @@ void add_replay_gdb(cli::Command group, const Application& application) {
   command.text("--gdb", &options->debugger, "The gdb program").show_default();
   command.choice("--role", &options->role, "Set for the processes that gdb starts", {"debuggee", "inspector"}).hidden();
   command.list("GDB_ARGUMENTS", &options->arguments, "Arguments for gdb after --, such as: -- -batch -ex backtrace");
-}
-
-struct ReplayCommandOptions {
-  std::string data;
-  std::string from;
-  std::string to;
-  std::string threads = "dedicated";
-  FullReplayOptions replay;
-  std::uint32_t jobs = 0;  ///< Number of replays to run in parallel; 0 selects the default.
-  bool use_matrix = false;
-  MatrixOptions matrix;
-  ReleaseOptions releases;
-  bool json = false;
-};
-
-/// Returns where a replay to `last` starts. No replay can cross a break, so the default is the snapshot after it.
-Result<Position> first_position(const ReplayCommandOptions& options, const DataDirectory& directory,
-                                const Position& last) {
-  const bool skips_break =
-      options.from.empty() && directory.last_break().exists() && directory.after_break().batch <= last.batch;
-  if (skips_break) return directory.after_break();
-  auto first = directory.resolve(options.from.empty() ? "start" : options.from);
-  if (first && first->batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
-  return first;
-}
-
-void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run,
-                double seconds) {
-  const HistoryBreak& last_break = directory.last_break();
-  if (last_break.exists()) fmt::print("the history has a break: {}\n", last_break.text());
-  if (last_break.exists() && options.from.empty() && run.from == directory.after_break())
-    fmt::print(
-        "starting from the first snapshot after the break, of batch {}; `--to {}` verifies the part before the break\n",
-        with_separators(run.from.batch), last_break.equal_seq);
-  else if (run.from.batch != directory.release().first_batch())
-    fmt::print(
-        "starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
-        options.from.empty() && directory.releases().size() == 1 ? ": the journal no longer starts at batch 1" : "");
-  fmt::print("replayed {}, {} on {}{} in {:.2f} s ({}), {}\n", pluralize(run.hashes.batch - run.from.batch, "batch"),
-             pluralize(run.hashes.seq - run.from.seq, "message"),
-             pluralize(options.replay.replayer.executors, "executor"),
-             options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", seconds,
-             per_second_text(static_cast<double>(run.hashes.seq - run.from.seq) / std::max(seconds, 1e-9)),
-             pluralize(run.traps, "trap"));
-  fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
-             run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
-  if (run.parts > 1)
-    fmt::print("replayed {} journal ranges in {} jobs; the snapshots between the ranges match\n", run.parts,
-               std::min(run.parts, options.jobs));
-  if (run.parts < options.jobs)
-    fmt::print("note: too few usable snapshots to split the journal among all jobs; raise [snapshots] keep\n");
-  if (options.replay.checked) fmt::print("checked mode found no untracked writes or forbidden calls\n");
-  if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
-  const Verification& verification = run.verification;
-  if (verification.compared != 0)
-    fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
-               verification.compared, verification.compared + verification.not_recorded);
-  if (run.not_compared.empty() && verification.equal_up_to_batch < run.hashes.batch)
-    fmt::print("note: the replayed batches after batch {} have no recorded hash, so their results are not verified\n",
-               with_separators(verification.equal_up_to_batch));
-  if (!run.not_compared.empty())
-    fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n",
-               with_separators(verification.equal_up_to_batch), run.not_compared);
-  if (!options.to.empty())
-    fmt::print(
-        "next: {}\n",
-        next_command("state show --at " + shell_word(options.to) + releases_argument(options.releases), options.data));
-}
-
-void print_json(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run,
-                double seconds) {
-  const Verification& verification = run.verification;
-  nlohmann::json out{{"schema", "lockstep.replay/1"},
-                     {"data", options.data},
-                     {"executors", options.replay.replayer.executors},
-                     {"from_batch", run.from.batch},
-                     {"batches", run.hashes.batch},
-                     {"seq", run.hashes.seq},
-                     {"root", run.hashes.root.hex()},
-                     {"effects", run.hashes.effects.hex()},
-                     {"chain", run.hashes.chain.hex()},
-                     {"checkpoints", verification.compared + verification.not_recorded},
-                     {"compared", verification.compared},
-                     {"not_recorded", verification.not_recorded},
-                     {"equal_up_to_batch", verification.equal_up_to_batch},
-                     {"handlers", run.handlers},
-                     {"traps", run.traps},
-                     {"checked", options.replay.checked},
-                     {"parts", run.parts},
-                     {"verdict", run.not_compared.empty() ? "equal" : "incomplete"},
-                     {"seconds", seconds}};
-  if (directory.last_break().exists()) out["last_break"] = directory.last_break();
-  if (!run.not_compared.empty()) out["reason"] = run.not_compared;
-  print_json_line(out);
-}
-
-void print_json_failure(const ReplayCommandOptions& options, const Error& error, const CheckedFindings& finding) {
-  nlohmann::json out{{"schema", "lockstep.replay/1"},
-                     {"data", options.data},
-                     {"verdict", error.code == ErrorCode::diverged ? "diverged" : "failed"},
-                     {"error", error.message}};
-  if (finding.call) out["forbidden_call"] = *finding.call;
-  if (const auto& hosted = finding.hosted)
-    out["hosted_object"] = {{"actor", hosted->actor}, {"seq", hosted->seq}, {"what", hosted->what}};
-  if (const auto& write = finding.write)
-    out["untracked_write"] = {
-        {"actor", write->actor}, {"message", write->message}, {"seq", write->seq}, {"field", write->field}};
-  if (finding.write && finding.write->store) out["untracked_write"]["store"] = finding.write->store->text();
-  print_json_line(out);
-}
-
-/// Chooses the number of executors for a replay. Executors wait for each other in every batch, so using several is
-/// faster only for a long journal with large batches.
-std::uint32_t default_replay_executors(const ReplayCommandOptions& options, const Position& last) {
-  const bool needs_one =
-      options.replay.checked || options.jobs > 1 || options.threads == "shared" || !options.replay.log_file.empty();
-  if (needs_one || last.seq < 500'000) return 1;
-  return static_cast<std::uint32_t>(
-      std::clamp<std::uint64_t>(last.seq / last.batch / 48, 1, std::min(host_limits().cores, 4U)));
-}
-
-Result<ExitCode> replay_and_print(const Application& application, ReplayCommandOptions options,
-                                  CheckedFindings& finding) {
-  const std::int64_t started_ns = SystemClock{}.steady_ns();
-  PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(options.releases.open(disk, options.data));
-  const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
-  if (directory.corruption())
-    fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", directory.corruption()->message);
-  Progress progress("replaying", "messages", last.seq);
-  if (std::uint32_t& executors = options.replay.replayer.executors; executors == 0)
-    executors = application.has_transactions() ? 1 : default_replay_executors(options, last);
-  FullReplayOptions settings = options.replay;
-  if (!options.from.empty() || directory.last_break().exists())
-    settings.from_batch = LOCKSTEP_TRY(first_position(options, directory, last)).completed_batch();
-  if (!options.to.empty()) settings.last_batch = last.batch;
-  settings.replayer.own_threads = options.threads == "dedicated";
-  settings.replayer.scan_for_skips = options.to.empty();
-  settings.replayer.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
-  install_crash_handler();
-  if (settings.checked && !CallTraps::why_unavailable().empty())
-    fmt::print(stderr, "note: only known library functions are checked, not direct system calls, because {}\n",
-               CallTraps::why_unavailable());
-  const FullReplay run =
-      LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, std::max(options.jobs, 1U), finding));
-  progress.finish();
-  const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
-  if (options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
-  if (const std::uint64_t wanted = std::max(settings.from_batch, directory.first().batch); run.from.batch > wanted)
-    return fail(
-        ErrorCode::incomplete,
-        fmt::format("{}: cannot verify batches {} to {}, because no usable snapshot precedes them; copy one from "
-                    "a backup, or verify only the later batches with --from {}",
-                    options.data, wanted + 1, run.from.batch, run.from.seq));
-  options.json ? print_json(options, directory, run, seconds) : print_text(options, directory, run, seconds);
-  return run.not_compared.empty() ? ExitCode::success : ExitCode::incomplete;
-}
-
-ExitCode verify_with_matrix(const Application& application, const ReplayCommandOptions& options) {
-  if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors > 1)
-    return report({ErrorCode::usage, "--matrix chooses its own settings; remove --checked, --executors and --log"});
-  if (!options.releases.releases.empty())
-    return report({ErrorCode::usage, "--matrix covers one release; remove --releases and run it with each executable"});
-  MatrixOptions matrix = options.matrix;
-  if (!options.from.empty()) matrix.from = options.from;
-  if (!options.to.empty()) matrix.to = options.to;
-  if (options.jobs != 0) matrix.jobs = options.jobs;
-  return matrix_command(application, options.data, matrix, options.json);
-}
-
-ExitCode replay_command(const Application& application, ReplayCommandOptions options) {
-  if (const auto fetched = fetch_with_progress(options.data, BackupPart::of("", options.from, options.to)); !fetched)
-    return report(fetched.error());
-  if (options.use_matrix) return verify_with_matrix(application, options);
-  if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())
-    return report({ErrorCode::usage, "--with and --skip require --matrix"});
-  const auto batches = [&](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-    const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
-    const Position first = LOCKSTEP_TRY(first_position(options, directory, last));
-    return ReleaseReplay::Batches{first.batch, last.batch};
-  };
-  const ReleaseReplay across{options.data, batches, options.json ? "lockstep.replay/1" : nullptr, true};
-  if (const auto done = replay_releases(application, options.releases, across)) return *done;
-  CheckedFindings finding;
-  const auto code = replay_and_print(application, options, finding);
-  if (!code && options.json) print_json_failure(options, code.error(), finding);
-  return code ? *code : report(code.error());
-}
-
-void add_replay_verify(cli::Command group, const Application& application) {
-  auto options = std::make_shared<ReplayCommandOptions>();
-  cli::Command command =
-      group.add("verify", "Replay the journal, print the final hashes and compare with the recorded ones",
-                [options, &application] { return replay_command(application, *options); });
-  options->replay.replayer.executors = 0;
-  command.text("--data", &options->data, "Data directory or backup").required();
-  command.text("--from", &options->from, "Start at the newest snapshot up to this sequence number, timestamp or `end`");
-  command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
-  command.integer("--executors", &options->replay.replayer.executors,
-                  "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
-  command.choice("--threads", &options->threads,
-                 "Use up to one thread per core (dedicated) or a single thread (shared)", {"dedicated", "shared"});
-  command.integer("--jobs", &options->jobs, "Number of journal ranges, or --matrix replays, to verify in parallel", 1,
-                  256);
-  command.flag("--matrix", &options->use_matrix, "Replay under varied conditions, and name the handlers that differ");
-  command.text("--with", &options->matrix.other_build, "With --matrix: also compare with this executable");
-  command.list("--skip", &options->matrix.skipped, "With --matrix: names of the replays to omit").comma_separated();
-  command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
-  command.flag("--checked", &options->replay.checked,
-               "Detect untracked writes and forbidden calls, such as a clock read");
-  add_release_options(command, options->releases);
-  command.json_flag(&options->json);
 }
 
 Result<void> print_paused_state(const Application& application, PausedReplay& replay, const nlohmann::json& request) {
@@ -1171,8 +788,6 @@ Result<void> serve_paused_replay(const Application& application, const std::stri
 
 void add_replay(cli::Command parent, const Application& application) {
   cli::Command group = parent.add("replay", "Replay a journal offline");
-  add_replay_verify(group, application);
-  add_replay_check(group, application);
   add_trace(group, application);
   add_blame(group, application);
   add_replay_profile(group, application);

@@ -57,6 +57,7 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
+  bool dumps_all = false;
   bool allow_anonymous = false;
   bool allow_plaintext_tokens = false;
   ServeOptions options;
@@ -68,15 +69,16 @@ struct ServeFlags {
 };
 
 /// Validates the configuration as `serve` does, except that the data directory is optional, and prints it.
-ExitCode print_config(const NodeConfig& config) {
+ExitCode print_config(const NodeConfig& config, DumpedKeys keys) {
   NodeConfig checked = config;
   if (checked.data.empty()) checked.data = ".";
   if (const auto valid = validate(checked); !valid) return report(valid.error());
   warn_of_unknown_variables();
-  const std::string text = dump_config(config);
+  const std::string text = dump_config(config, keys);
   if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
     return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});
-  fmt::print("{}", text);
+  fmt::print("{}{}", text,
+             keys == DumpedKeys::all ? "" : "\n# The other settings have their defaults. --all prints them too.\n");
   return ExitCode::success;
 }
 
@@ -89,7 +91,10 @@ ExitCode configure_and_serve(const Application& application, ServeFlags& flags) 
     if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
   config.allow_anonymous |= flags.allow_anonymous;
   config.allow_plaintext_tokens |= flags.allow_plaintext_tokens;
-  return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
+
+  if (flags.dump_config) return print_config(config, flags.dumps_all ? DumpedKeys::all : DumpedKeys::essential);
+  if (flags.dumps_all) return report({ErrorCode::usage, "--all requires --dump-config"});
+  return serve_command(application, flags.options);
 }
 
 }  // namespace
@@ -103,7 +108,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   command.text(
       "--config", &flags->config_file,
       "TOML file with all settings, including [cluster]; LOCKSTEP_SECTION_KEY variables and flags override it");
-  command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
+  command.flag("--dump-config", &flags->dump_config, "Print the main settings and those that are set, and exit");
+  command.flag("--all", &flags->dumps_all, "With --dump-config: print every setting");
   command.text("--ready-file", &flags->options.ready_file,
                "Write the node's addresses to this file once it is serving");
   const auto setting = [&](const char* name, const char* key, const char* help) {

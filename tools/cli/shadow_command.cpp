@@ -16,6 +16,7 @@
 #include "replay/checks/delivery_file.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/monitoring_server.hpp"
 #include "tools/cli/output.hpp"
 
@@ -126,9 +127,9 @@ std::vector<Sample> shadow_samples(const ShadowStatus& status, std::int64_t now_
 Result<void> check_shadow_options(const ShadowOptions& options) {
   if (options.diff.from != BuildDiffOptions{}.from || options.diff.to != BuildDiffOptions{}.to)
     return fail(ErrorCode::usage, "--follow starts at the newest snapshot and has no end; remove --from and --to");
-  if (options.admins.empty() == options.backup.empty())
+  if (!options.admins.empty() && !options.backup.empty())
     return fail(ErrorCode::usage, "--follow needs either --admin with the members' addresses, or --data with a backup");
-  if (options.admins.empty() && !Backup::is_at(options.backup))
+  if (!options.backup.empty() && !Backup::is_at(options.backup))
     return fail(ErrorCode::usage, fmt::format("{} is not a backup; to follow a running node, pass its admin address "
                                               "with --admin instead of --data",
                                               options.backup));
@@ -137,8 +138,9 @@ Result<void> check_shadow_options(const ShadowOptions& options) {
 
 }  // namespace
 
-Result<ExitCode> run_shadow(const ShadowOptions& options) {
+Result<ExitCode> run_shadow(ShadowOptions options) {
   LOCKSTEP_TRY(check_shadow_options(options));
+  if (options.backup.empty()) options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
   const StopSignals signals;  // The replays inherit the mask, so that Ctrl-C does not end them before the comparison.
   const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-shadow"));
   const std::string data = scratch.path() + "/data";

@@ -22,6 +22,6 @@ struct ShadowOptions {
 };
 
 /// Call while the process has only one thread. The process must exit afterwards.
-[[nodiscard]] Result<ExitCode> run_shadow(const ShadowOptions& options);
+[[nodiscard]] Result<ExitCode> run_shadow(ShadowOptions options);
 
 }  // namespace lockstep

@@ -18,6 +18,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -27,13 +28,6 @@ struct SnapshotTakeOptions {
   std::string admin;  ///< The node's admin address, as HOST:PORT.
   int timeout_ms = default_timeout_ms(60'000);
   bool saves_objects = false;
-  bool json = false;
-};
-
-struct SnapshotRestoreOptions {
-  std::string snapshot;  ///< Snapshot file.
-  std::string data;      ///< Directory to create.
-  std::string journal;   ///< Optional data directory from which to copy the batches after the snapshot.
   bool json = false;
 };
 
@@ -72,7 +66,13 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
 }
 
 /// Requests a snapshot and waits for it.
-ExitCode snapshot_take_command(const SnapshotTakeOptions& options) {
+ExitCode snapshot_take_command(SnapshotTakeOptions options) {
+  if (options.admin.empty()) {
+    const auto leader = find_leader_admin({});
+    if (!leader) return report(leader.error());
+    options.admin = *leader;
+  }
+
   const auto page = take(options);
   if (!page) return report(page.error());
   const std::string data = page->value("data", "");
@@ -85,53 +85,45 @@ ExitCode snapshot_take_command(const SnapshotTakeOptions& options) {
   return ExitCode::success;
 }
 
-ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
+}  // namespace
+
+Result<ExitCode> restore_snapshot(const std::string& file, const std::string& data, const std::string& journal,
+                                  bool json) {
   PosixDisk disk;
-  if (disk.list(options.snapshot))
-    return report(
-        {ErrorCode::usage, fmt::format("{} is a directory; specify a snapshot file (*.snp)", options.snapshot)});
-  SnapshotRestore restore{options.snapshot, options.data, std::nullopt};
-  if (!options.journal.empty()) restore.journal = options.journal;
-  if (const auto checked = check_snapshot_structure(disk, options.snapshot, nullptr); !checked)
-    return report(checked.error());
-  const auto header = restore_directory(disk, restore);
-  if (!header) return report(header.error());
-  if (options.json) {
+  if (disk.list(file))
+    return fail(ErrorCode::usage, fmt::format("{} is a directory; specify a snapshot file (*.snp)", file));
+  LOCKSTEP_TRY(check_snapshot_structure(disk, file, nullptr));
+
+  SnapshotRestore restore{file, data, std::nullopt};
+  if (!journal.empty()) restore.journal = journal;
+  const SnapshotHeader header = LOCKSTEP_TRY(restore_directory(disk, restore));
+
+  if (json) {
     print_json_line({{"schema", schema},
-                     {"data", options.data},
-                     {"batch", header->index},
-                     {"seq", header->seq},
-                     {"root", header->root.hex()},
-                     {"chain", header->chain.hex()}});
+                     {"data", data},
+                     {"batch", header.index},
+                     {"seq", header.seq},
+                     {"root", header.root.hex()},
+                     {"chain", header.chain.hex()}});
   } else {
-    fmt::print("{}: batch {}, seq {}, root {}, chain {}{}\n", options.data, with_separators(header->index),
-               with_separators(header->seq), header->root.short_hex(), header->chain.short_hex(),
+    fmt::print("{}: batch {}, seq {}, root {}, chain {}{}\n", data, with_separators(header.index),
+               with_separators(header.seq), header.root.short_hex(), header.chain.short_hex(),
                restore.journal ? ", plus the later journal batches" : "");
   }
   return ExitCode::success;
 }
 
-}  // namespace
-
-void add_snapshot(cli::Command parent) {
-  cli::Command group = parent.add("snapshot", "Take or restore snapshots");
+void add_snapshot(cli::Command cluster) {
   auto taken = std::make_shared<SnapshotTakeOptions>();
-  cli::Command take = group.add("take", "Take a snapshot at a running node's next checkpoint",
-                                [taken] { return snapshot_take_command(*taken); });
-  take.text("ADMIN,--admin", &taken->admin, "Admin address (HOST:PORT) of the node").required();
+  cli::Command take = cluster.add("snapshot", "Take a snapshot at a running node's next checkpoint",
+                                  [taken] { return snapshot_take_command(*taken); });
+  take.text("ADMIN,--admin", &taken->admin,
+            "Admin address of the node (default: the leader of $LOCKSTEP_ADMIN, or of the cluster of `dev`)");
   take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
   take.flag("--save-objects", &taken->saves_objects,
             "Save all hosted objects first, so that the next release can read the snapshot");
   add_admin_options(take);
   take.json_flag(&taken->json);
-
-  auto restored = std::make_shared<SnapshotRestoreOptions>();
-  cli::Command restore = group.add("restore", "Create a data directory from a snapshot",
-                                   [restored] { return snapshot_restore_command(*restored); });
-  restore.text("FILE", &restored->snapshot, "Snapshot file").required();
-  restore.text("--data", &restored->data, "Target directory; must be missing or empty").required();
-  restore.text("--journal", &restored->journal, "Copy later batches from this data directory of a stopped node");
-  restore.json_flag(&restored->json);
 }
 
 }  // namespace lockstep

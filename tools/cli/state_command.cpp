@@ -188,7 +188,7 @@ Result<ExitCode> state_diff(const StateAccess& access, StateOptions& options, Pr
   if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
   if (diff.verdict == StateDiff::Verdict::equal && options.data.empty() &&
       (diff.left.is_replayed || diff.right.is_replayed))
-    fmt::print(stderr, "note: a replay reads only a part of its snapshot; to check the rest, run `journal verify`\n");
+    fmt::print(stderr, "note: a replay reads only a part of its snapshot; to check the rest, run `verify --files`\n");
   return diff.verdict == StateDiff::Verdict::equal ? ExitCode::success : ExitCode::different;
 }
 

@@ -13,6 +13,7 @@
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/console/console.hpp"
@@ -68,9 +69,10 @@ struct UiCommand {
   }
 
   Result<void> run() {
-    if (directories.empty() == admin.empty())
+    if (!directories.empty() && !admin.empty())
       return fail(ErrorCode::usage, "specify either a data directory, or --admin with the address of a running node");
-    if (admin.empty()) return serve_directories();
+    if (!directories.empty()) return serve_directories();
+    if (admin.empty()) admin = LOCKSTEP_TRY(given_or_default_admins({})).front();
     const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
     return print_url(LOCKSTEP_TRY(find_console_url(at, default_timeout_ms(2000))));
   }

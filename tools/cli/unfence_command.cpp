@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Implements `cluster unfence`. See server/admin/unfence_api.hpp for --admin, and server/startup/unfence.hpp for
+// Implements `recover unfence`. See server/admin/unfence_api.hpp for --admin, and server/startup/unfence.hpp for
 // --data.
 #include <fmt/format.h>
 
@@ -17,6 +17,7 @@
 #include "server/admin/unfence_api.hpp"
 #include "server/startup/unfence.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 
@@ -35,10 +36,10 @@ class UnfenceCommand {
   bool json = false;
 
   ExitCode run() {
-    if (admins.empty() == data.empty() || (source != 0 && admins.empty()))
-      return report({ErrorCode::usage,
-                     "use --admin with the addresses of all members, or --data without --from for a stopped node"});
-    const Result<void> done = admins.empty() ? unfence_directory() : unfence_members();
+    if (!data.empty() && (!admins.empty() || source != 0))
+      return report(
+          {ErrorCode::usage, "use --admin for running members, or --data without --source for a stopped node"});
+    const Result<void> done = data.empty() ? unfence_members() : unfence_directory();
     if (!done) result_["error"] = done.error().message;
     if (json) print_json_line(result_);
     return conclude(done);
@@ -85,7 +86,7 @@ class UnfenceCommand {
                     {"bundle", unfenced.bundle}});
     if (unfenced.doubted) {
       say("{}: no snapshot has the state that clients saw, and a replay gives another one", data);
-      LOCKSTEP_TRY(confirm(*unfenced.doubted, next_command("cluster unfence", data)));
+      LOCKSTEP_TRY(confirm(*unfenced.doubted, next_command("recover unfence", data)));
       say("{}: the node continues from the replayed state, and its journal records the break", data);
       if (!unfenced.bundle.empty()) say("{} has the journal and the hashes from before the break", unfenced.bundle);
       say("next: run `upgrade --data {}` with the executable that fixes the cause, and start the node",
@@ -103,7 +104,7 @@ class UnfenceCommand {
   }
 
   Result<std::string> post(std::size_t address, const UnfenceParameters& parameters) const {
-    const auto at = LOCKSTEP_TRY(parse_admin_address(admins[address]));
+    const auto at = LOCKSTEP_TRY(parse_admin_address(members_[address]));
     const std::string query = join(parameters, "&", [](const auto& each) { return each.first + "=" + each.second; });
     return admin_post(at, "/cluster/unfence?" + query, default_timeout_ms(5000));
   }
@@ -133,7 +134,8 @@ class UnfenceCommand {
   }
 
   Result<void> unfence_members() {
-    const Unfencer members(admins.size(), std::bind_front(&UnfenceCommand::post, this));
+    members_ = LOCKSTEP_TRY(find_members(admins));
+    const Unfencer members(members_.size(), std::bind_front(&UnfenceCommand::post, this));
     // A member that has just been fenced is restarting, and the leader may not have its hashes yet.
     const Time settled = after_ms(2000);
     const auto is_settled = [&](const UnfencePlan& plan) {
@@ -159,16 +161,16 @@ class UnfenceCommand {
     return plan.source.serves ? bring_back(members, plan) : resume(members, plan, plan.fenced.size());
   }
 
-  /// Continues from the fenced member of --from, although another one serves.
+  /// Continues from the fenced member of --source, although another one serves.
   Result<void> replace_leader(const Unfencer& members, const UnfencePlan& plan) {
     const auto chosen = std::ranges::find(plan.fenced, source, &MemberReport::node);
     if (!plan.dispute || chosen == plan.fenced.end())
       return fail(
           ErrorCode::usage,
-          fmt::format("node {} is serving clients, so the cluster keeps its state; remove --from", plan.source.node));
+          fmt::format("node {} is serving clients, so the cluster keeps its state; remove --source", plan.source.node));
     const std::vector<std::uint64_t>& voters = plan.source.voters;
     if (std::ranges::count(voters, source) == 0)
-      return fail(ErrorCode::usage, fmt::format("--from {}: that node is not a voter", source));
+      return fail(ErrorCode::usage, fmt::format("--source {}: that node is not a voter", source));
     if (2 * plan.missing_voters.size() >= voters.size()) return fail(ErrorCode::incomplete, missing_text(plan));
 
     say("node {} must stop serving, and give up its results", plan.source.node);
@@ -185,7 +187,7 @@ class UnfenceCommand {
   }
 
   [[nodiscard]] std::string command_from(std::uint64_t node) const {
-    return unfence_command(admins) + (node == 0 ? "" : fmt::format(" --from {}", node));
+    return unfence_command(admins) + (node == 0 ? "" : fmt::format(" --source {}", node));
   }
 
   static std::string names_of(const Dispute::Side& side) {
@@ -206,7 +208,7 @@ class UnfenceCommand {
   }
 
   DisputeVerdict replay(const Unfencer& members, const Dispute& dispute) const {
-    say("replaying the disputed batches; --from omits this step");
+    say("replaying the disputed batches; --source omits this step");
     const Time deadline = after_ms(timeout_ms);
     return members.judge(dispute, [&]() -> Result<void> {
       std::this_thread::sleep_for(std::chrono::milliseconds(100));
@@ -260,7 +262,7 @@ class UnfenceCommand {
       return fail(
           ErrorCode::incomplete,
           fmt::format(
-              "another member may have the state that clients saw: {}. If it is lost for good, run: {} --from {}",
+              "another member may have the state that clients saw: {}. If it is lost for good, run: {} --source {}",
               missing_text(plan), unfence_command(admins), plan.source.node));
     if (!plan.source.serves && !plan.source.has_state)
       say("to see the replies of a replay, which ends with DIVERGED, run your program on node {} with: state export "
@@ -348,21 +350,22 @@ class UnfenceCommand {
   }
 
   const Application* application_;
+  std::vector<std::string> members_;
   nlohmann::json result_{{"schema", "lockstep.cluster.unfence/2"}, {"outcome", "failed"}};
   std::string last_warning_;
 };
 
 }  // namespace
 
-void add_unfence(cli::Command cluster, const Application* application) {
+void add_unfence(cli::Command recover, const Application* application) {
   auto own = std::make_shared<UnfenceCommand>(application);
-  cli::Command command = cluster.add("unfence", "Let nodes execute again after a divergence or repeated crashes",
+  cli::Command command = recover.add("unfence", "Let nodes execute again after a divergence or repeated crashes",
                                      [own] { return own->run(); });
-  add_admin_list(command, &own->admins, "Admin addresses (HOST:PORT) of all members");
+  add_admin_list(command, &own->admins);
   command.text("--data", &own->data, "Instead of --admin: data directory of a stopped node, such as a standalone one");
   command.flag("--confirm", &own->is_confirmed,
                "Continue although the listed results may differ from what clients were told");
-  command.integer("--from", &own->source,
+  command.integer("--source", &own->source,
                   "ID of the member whose state to keep (default: the one that clients saw, unless that is disputed)",
                   1, 63);
   command.integer("--timeout-ms", &own->timeout_ms, "Time to wait for each member to come back", 1, 86'400'000);

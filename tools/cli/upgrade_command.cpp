@@ -27,6 +27,7 @@
 #include "server/upgrade/release_process.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"
@@ -198,9 +199,10 @@ ExitCode OnlineUpgrade::run() {
 }
 
 Result<void> OnlineUpgrade::upgrade() {
-  if (options_.release == 0 || options_.admins.empty())
-    return fail(ErrorCode::usage, "to upgrade running nodes, use: upgrade RELEASE --admin HOST:PORT,...");
-  for (const std::string& admin : options_.admins) nodes_.push_back({LOCKSTEP_TRY(parse_admin_address(admin))});
+  if (options_.release == 0)
+    return fail(ErrorCode::usage, "to upgrade running nodes, use: upgrade RELEASE --admin HOST:PORT");
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options_.admins));
+  for (const std::string& admin : members) nodes_.push_back({LOCKSTEP_TRY(parse_admin_address(admin))});
   LOCKSTEP_TRY(find_leader());
   LOCKSTEP_TRY(start());
   if (from_ == to_) {
@@ -220,7 +222,8 @@ Result<void> OnlineUpgrade::upgrade() {
   return {};
 }
 
-/// Waits until one of the nodes is the leader. Then removes from nodes_ those that are unreachable or in --without.
+/// Waits until one of the nodes is the leader. Then removes from nodes_ those that are unreachable or in
+/// --without-members.
 Result<void> OnlineUpgrade::find_leader() {
   while (std::ranges::none_of(nodes_, &WatchedNode::leads)) {
     LOCKSTEP_TRY(refresh());
@@ -231,9 +234,7 @@ Result<void> OnlineUpgrade::find_leader() {
                   "all reachable members are fenced, and an upgrade needs one that serves; first run: " +
                       unfence_command(options_.admins));
     if (elapsed() > std::chrono::milliseconds(default_timeout_ms(20'000)))
-      return fail(ErrorCode::incomplete,
-                  "none of the given nodes is the leader; pass the admin addresses of all members, or check `lockstep "
-                  "cluster status`");
+      return fail(ErrorCode::incomplete, "none of the reachable nodes is the leader; check `lockstep cluster status`");
   }
   std::erase_if(nodes_, [&](const WatchedNode& node) {
     const std::string id = std::to_string(node.status.cluster.node);
@@ -251,7 +252,7 @@ Result<void> OnlineUpgrade::start() {
                   options_.release, is_dry_run_, options_.max_pause_s * 1000, options_.timeout_ms);
   for (const std::string& id : options_.without) {
     if (!parse_decimal<std::uint32_t>(id))
-      return fail(ErrorCode::usage, fmt::format("--without takes member IDs, but got '{}'", id));
+      return fail(ErrorCode::usage, fmt::format("--without-members takes member IDs, but got '{}'", id));
     path += id + ",";
   }
   result_["outcome"] = "unknown";
@@ -383,15 +384,16 @@ void OnlineUpgrade::say(const std::string& line) const {
 void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& options) {
   command.integer(
       "RELEASE", &options.release,
-      "With --admin: N of the executable NAME-N in the [node] releases directory; an earlier one rolls back", 1,
-      UINT32_MAX);
-  add_admin_list(command, &options.admins, "Upgrade running nodes: the admin addresses (HOST:PORT) of all members");
+      "Upgrade running nodes: N of the executable NAME-N in the [node] releases directory; an earlier one rolls back",
+      1, UINT32_MAX);
+  add_admin_list(command, &options.admins);
   command.integer("--max-pause", &options.max_pause_s,
-                  "With --admin: abandon a migration that pauses writes for more than this many seconds", 1, 86'400);
-  command.list("--without", &options.without, "With --admin: IDs of members not to wait for; they migrate later")
+                  "With RELEASE: abandon a migration that pauses writes for more than this many seconds", 1, 86'400);
+  command
+      .list("--without-members", &options.without, "With RELEASE: IDs of members not to wait for; they migrate later")
       .comma_separated();
   command.integer("--timeout-ms", &options.timeout_ms,
-                  "With --admin: time limit for the trial migration, and again for the final snapshots", 1, 86'400'000);
+                  "With RELEASE: time limit for the trial migration, and again for the final snapshots", 1, 86'400'000);
   add_admin_options(command);
 }
 
@@ -476,7 +478,8 @@ struct UpgradeCommand {
   ExitCode run() {
     if (online.release != 0 || !online.admins.empty() || !online.without.empty()) {
       if (data.empty() && !check) return upgrade_online(online, dry_run, json);
-      return report({ErrorCode::usage, "RELEASE, --admin and --without cannot be combined with --data or --check"});
+      return report(
+          {ErrorCode::usage, "RELEASE, --admin and --without-members cannot be combined with --data or --check"});
     }
     if (check && !data.empty()) return report({ErrorCode::usage, "--check cannot be combined with --data"});
     if (application != nullptr && is_migration_process()) return run_as_trial();

@@ -33,17 +33,19 @@ class QueryCommand {
       add_admin_command({"cluster", "status", "--metrics", "--timeout-ms=1000"});
       for (const std::string& replica : replicas_) set("--admin", replica);
     } else if (query == "hashes") {
-      add_admin_command({"hash", "compare", "--timeout-ms=1000", "--last=12"});
+      add_admin_command({"cluster", "compare", "--timeout-ms=1000", "--last=12"});
       add_operands(replicas_);
     } else if (query == "range") {
-      command_ = {{"journal", "info", "--quick", "--json", "--data=" + data}};
+      command_ = {{"info", "--quick", "--json", "--data=" + data}};
     } else if (query == "manifest") {
       command_ = {{"manifest", "--json", "--data=" + data}};
     } else if (query == "messages") {
       command_ = {{"journal", "dump", "--json", "--data=" + data}};
-      for (const char* name :
-           {"range", "type", "actor", "field", "principal", "idempotency-key", "since", "until", "limit", "last"})
+      for (const char* name : {"type", "actor", "field", "principal", "idempotency-key", "limit", "last"})
         set(std::string("--") + name, take(name));
+      set("--from", take("since"));
+      set("--to", take("until"));
+      if (const std::string range = take("range"); !range.empty()) add_operands({range});
     } else if (query == "sql") {
       add_replay({"state", "sql"});
       for (const char* name : {"at", "events", "from", "to"}) set(std::string("--") + name, take(name));
@@ -111,7 +113,7 @@ class QueryCommand {
     // the port of a stopped member.
     if (std::ranges::all_of(replicas_, [](const std::string& each) { return each.starts_with("https://"); }))
       set("--token-file", subject_.token_file);
-    set("--ca-file", subject_.ca_file);
+    set("--tls-ca", subject_.ca_file);
   }
   void add_replay(std::vector<std::string> words) {
     command_ = {std::move(words), true};

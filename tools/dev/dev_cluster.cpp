@@ -202,7 +202,7 @@ Result<void> DevCluster::start_node(const DevGroup& group, DevProcess& node) con
 }
 
 Result<void> DevCluster::start_relay() {
-  std::vector<std::string> arguments{"link", "--token-file=" + path_ + "/{group}/link.token",
+  std::vector<std::string> arguments{"cluster", "link", "--token-file=" + path_ + "/{group}/link.token",
                                      "--monitoring=" + relay_->ports.front().address()};
   if (uses_client_tls()) arguments.push_back(fmt::format("--tls-ca={}", std::getenv("LOCKSTEP_CLIENTS_CERTIFICATE")));
   for (const DevGroup& group : groups_) arguments.push_back(group.name + "=" + group.addresses(native_port));
@@ -259,6 +259,7 @@ Result<void> DevCluster::find_leader(DevGroup& group) {
 
 Result<void> DevCluster::start_command() {
   ::setenv("DEV_DATA", path_.c_str(), 1);
+  ::setenv("LOCKSTEP_ADMIN", groups_.front().addresses(admin_port).c_str(), 1);
   export_group(groups_.front(), "");
   for (const DevGroup& group : groups_)
     if (!group.name.empty()) export_group(group, "_" + group.name);

@@ -89,7 +89,7 @@ template <bool copies>
 [[gnu::cold]] void note_corrupt_free_list() {
   detail::note_trap(TrapKind::misuse,
                     "this or an earlier handler wrote to freed memory, as through a reference to an erased element; "
-                    "run `replay verify --checked` to find the write");
+                    "run `verify --checked` to find the write");
 }
 
 }  // namespace

@@ -425,7 +425,7 @@ TEST_CASE("a write to any word of a free block's header causes a trap when the a
       for (int i = 0; i < 3; ++i) static_cast<void>(arena.allocate(32));
       arena.free(blocks[2], 32);
       REQUIRE(detail::pending_trap() == TrapKind::misuse);
-      CHECK(std::string_view(detail::first_trap.what).contains("replay verify --checked"));
+      CHECK(std::string_view(detail::first_trap.what).contains("verify --checked"));
       fixture.undo();
       CHECK(fixture.copy_image() == before);
     }

@@ -59,7 +59,7 @@ std::span<std::byte> Overflow::piece_at(std::uint64_t offset) const noexcept {
                                    [offset](const Extent& each) { return offset - each.offset < each.used; });
   LOCKSTEP_ASSERT(extent != extents_.rend(),
                   "an arena offset must lie inside the running actor's memory; "
-                  "run `replay verify --checked` to find the write that corrupted it");
+                  "run `verify --checked` to find the write that corrupted it");
   return std::span(extent->memory.get(), extent->used).subspan(offset - extent->offset);
 }
 

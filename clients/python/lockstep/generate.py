@@ -285,14 +285,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python3 -m lockstep.generate",
         description=__doc__,
-        epilog="example: bank openapi | python3 -m lockstep.generate --output bank_api.py",
+        epilog="example: bank manifest --openapi | python3 -m lockstep.generate --output bank_api.py",
     )
     parser.add_argument(
         "document",
         nargs="?",
         type=Path,
         metavar="DOCUMENT",
-        help="the output of `APPLICATION openapi` (default: standard input)",
+        help="the output of `APPLICATION manifest --openapi` (default: standard input)",
     )
     parser.add_argument(
         "-o", "--output", type=Path, metavar="FILE", help="the module to write (default: standard output)"
@@ -312,7 +312,7 @@ def main() -> None:
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         sys.exit(
             f"error: {options.document or 'standard input'} is not an OpenAPI document of lockstep 0.3 or later "
-            f"({type(error).__name__}: {error}); pass the output of `APPLICATION openapi`"
+            f"({type(error).__name__}: {error}); pass the output of `APPLICATION manifest --openapi`"
         )
 
 

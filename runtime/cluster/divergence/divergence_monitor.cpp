@@ -127,7 +127,7 @@ void DivergenceMonitor::leave_at_once(const LocalDivergence& found) {
     return context_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{0}: {1}. No client has seen the wrong object. Start the node again; if it still diverges, run: "
-                     "{2} cluster unfence --data {0}",
+                     "{2} recover unfence --data {0}",
                      context_.directory, found.details, program_invocation_name)});
   if (!store_fence(found.fence, found.details + "\n")) return;
   fence_ = found.fence;

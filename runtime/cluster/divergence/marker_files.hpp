@@ -24,7 +24,7 @@ namespace lockstep::cluster {
 inline constexpr const char* fence_marker_name = "diverged";
 inline constexpr const char* removal_name = "removed";
 
-/// Records a state hash mismatch, and the progress of `cluster unfence`.
+/// Records a state hash mismatch, and the progress of `recover unfence`.
 struct Fence {
   /// What this member's hashes differ from.
   enum class Cause : std::uint8_t {
@@ -60,7 +60,7 @@ struct Fence {
 /// Tells the operator of a fenced member what to do.
 inline constexpr const char* unfence_advice =
     "follow \"Divergence\" in the operations guide: if a member still serves, fix the cause first; then run "
-    "`lockstep cluster unfence --admin ADDRESSES` with the admin addresses of all members";
+    "`lockstep recover unfence --admin ADDRESSES` with the admin addresses of all members";
 
 /// Formats the line of the `diverged` marker file that holds `fence`.
 [[nodiscard]] std::string fence_line(const Fence& fence);

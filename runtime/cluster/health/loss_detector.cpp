@@ -37,7 +37,7 @@ void LossDetector::update() {
     next[member.id] = std::max(acknowledged_[member.id], std::min(synced_index_of(member.id), status.commit_index));
   }
   // If this is the only member, forget which batches it has acknowledged, so that it never reports them as lost. An
-  // operator who runs `cluster force-reconfigure` accepts the remaining log even if batches are missing.
+  // operator who runs `recover force-reconfigure` accepts the remaining log even if batches are missing.
   if (members.size() == 1 && members[0].id == context_.self) next[context_.self] = 0;
   acknowledged_ = next;
   check_own_log();

@@ -268,7 +268,7 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
   known = {report, context_.state.now_ms() + 2 * options_.election_ms};
   has_new_report_ = true;
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
-  // Ignore a former member's report from an older term. It may count batches that `cluster force-reconfigure`
+  // Ignore a former member's report from an older term. It may count batches that `recover force-reconfigure`
   // discarded, which would look like data loss.
   if (report.term >= context_.engine.status().term ||
       consensus::find_member(context_.engine.membership(), peer) != nullptr)

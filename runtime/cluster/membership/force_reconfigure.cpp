@@ -59,7 +59,7 @@ Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& direct
   if (!batch)
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: cannot read the current schema: the journal has no batch after the snapshot; use "
-                            "another member's directory, or create a standalone node with 'lockstep snapshot restore'",
+                            "another member's directory, or create a standalone node with 'lockstep restore'",
                             directory));
   const auto schema = reader.schema(batch->header->schema_id);
   return std::vector<std::byte>(schema.begin(), schema.end());

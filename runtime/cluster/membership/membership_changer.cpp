@@ -77,8 +77,7 @@ Result<Membership> plan_add(Membership members, const MembershipRequest& request
 Result<Membership> plan_promote(Membership members, const MembershipRequest& request) {
   const auto found = std::ranges::find(members, request.node, &Member::id);
   if (found == members.end())
-    return reject(
-        fmt::format("node {} is not a member; add it first, and promote it when it has caught up", request.node));
+    return reject(fmt::format("node {} is not a member; add it first, with its peer address", request.node));
   found->role = MemberRole::voter;
   return members;
 }

@@ -168,7 +168,7 @@ void RepairResponder::finish_verification_step() {
     return old_segments_.reset();
   }
   log(LogLevel::error, "journal",
-      "cannot verify an old segment: {}; the node's state does not depend on it; run `lockstep journal verify {}`",
+      "cannot verify an old segment: {}; the node's state does not depend on it; run `lockstep verify --files {}`",
       is_verified.error().message, context_.directory);
   if (!context_.is_standalone) note_read_error(is_verified.error());
   old_segments_->reader.reset();

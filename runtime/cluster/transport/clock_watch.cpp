@@ -39,8 +39,8 @@ void ClockWatch::check(const consensus::Membership& members, consensus::NodeId l
   const bool is_alone = consensus::voter_count(members) == 1;
   clock_.expire_after(is_alone ? std::nullopt : std::optional(ClusterClock::tolerance_ns));
   clock_.raise_to(journal_time_ns);
-  // `lockstep clock accept` moves cluster time to this node's wall clock. Cancel such a request if that clock disagrees
-  // with the majority.
+  // `lockstep recover clock` moves cluster time to this node's wall clock. Cancel such a request if that clock
+  // disagrees with the majority.
   if (skewed_since_ns_) clock_.request_accept(false);
   if (steers) is_alone ? clock_.steer_to_wall() : clock_.steer(majority->median, majority_policy);
   clock_.update_alarm();

@@ -75,7 +75,7 @@ std::size_t PeerChannel::max_body() const {
 }
 
 std::size_t PeerChannel::max_sent_body() const {
-  return peer_.frozen_batch == hello_.frozen_batch ? self_.max_body : max_body_bytes(peer_.max_batch_bytes);
+  return has_same_release() ? self_.max_body : max_body_bytes(peer_.max_batch_bytes);
 }
 
 bool PeerChannel::has_conflicting_program(const PeerHello& peer) const {

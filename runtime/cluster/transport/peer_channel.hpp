@@ -95,6 +95,7 @@ class PeerChannel {
     return !is_log_only() && hello_.is_log_only == 0 && peer_.libm.functions == hello_.libm.functions &&
            peer_.libm.results != hello_.libm.results;
   }
+  [[nodiscard]] bool has_same_release() const { return peer_.frozen_batch == hello_.frozen_batch; }
   [[nodiscard]] bool lacks_hash_secret() const { return peer_.hash_secret_id == 0; }
   /// Returns the size limit for outgoing frames. A peer of an earlier release may have a lower limit than this node.
   [[nodiscard]] std::size_t max_sent_body() const;

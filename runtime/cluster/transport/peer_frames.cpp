@@ -292,11 +292,20 @@ Result<std::string> read_address(std::span<const std::byte> body) {
 Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body) {
   constexpr std::size_t max_bytes = 1024;
   const std::string text(reinterpret_cast<const char*>(body.data()), body.size());
-  const auto is_invisible = [](char c) { return c <= ' ' || c > '~'; };
+  const auto is_printable = [](char c) { return c >= ' ' && c <= '~'; };
   const std::size_t space = text.find(' ');
-  if (text.size() > max_bytes || space == std::string::npos || std::ranges::count_if(text, is_invisible) != 1)
+  if (text.size() > max_bytes || space == std::string::npos || !std::ranges::all_of(text, is_printable))
     return bad("client address frame is malformed");
-  return MemberAddresses{from, text.substr(0, space), text.substr(space + 1)};
+
+  MemberAddresses addresses{from, text.substr(0, space), text.substr(space + 1)};
+  const std::size_t second_space = addresses.http.find(' ');
+  if (second_space == std::string::npos) return addresses;
+
+  addresses.admin = addresses.http.substr(second_space + 1);
+  addresses.http.erase(second_space);
+  if (addresses.admin.contains(' ') || !parse_member_address(addresses.admin))
+    return bad("client address frame is malformed");
+  return addresses;
 }
 
 Result<ClockBody> read_clock(std::span<const std::byte> body) {

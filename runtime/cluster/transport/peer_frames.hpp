@@ -14,7 +14,8 @@
 ///     proof            PeerProof
 ///     manifest         an encoded Manifest; ends the handshake between different programs
 ///     address          the sender's advertised HOST:PORT, as text; follows the handshake
-///     client_addresses the sender's native HOST:PORT, a space and its HTTP URL, as text; follows the handshake
+///     client_addresses the sender's native HOST:PORT, a space and its HTTP URL, as text; follows the handshake.
+///                      A peer of the same release also gets a space and the admin HOST:PORT, if there is one
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
 ///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:

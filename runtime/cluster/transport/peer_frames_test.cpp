@@ -248,9 +248,12 @@ TEST_CASE("a malformed body is rejected") {
   CHECK_FALSE(read_message(3, PeerFrameKind::vote_reply, object_bytes(vote)));
 }
 
-TEST_CASE("a client address frame has two visible addresses and a bounded size") {
+TEST_CASE("a client address frame has two or three visible addresses and a bounded size") {
   const auto read = [](const std::string& text) { return read_client_addresses(2, std::as_bytes(std::span(text))); };
   CHECK(read("db2:7070 http://db2").value().http == "http://db2");
+  CHECK(read("db2:7070 http://db2 db2:9001").value().http == "http://db2");
+  CHECK(read("db2:7070  db2:9001").value().admin == "db2:9001");
+  CHECK_FALSE(read("db2:7070 http://db2 db2:9001 db2:9002"));
   CHECK_FALSE(read("db2:7070"));
   CHECK_FALSE(read("db2:7070 http://db2 more"));
   CHECK_FALSE(read("db2:7070 http://db2\r\nSet-Cookie:a"));  // The address becomes a Location header.

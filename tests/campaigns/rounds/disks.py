@@ -99,7 +99,7 @@ class Corrupt(Kill):
         return f"corrupt {self.name()} ({file}, {size} bytes at {offset})"
 
     def sealed_segments(self):
-        info = run_json(self.cluster.tool, "journal", "info", self.cluster.data(self.member))
+        info = run_json(self.cluster.tool, "info", self.cluster.data(self.member))
         return [segment["file"] for segment in info["segments"] if segment["sealed"] and segment["batches"]]
 
     def settle(self):

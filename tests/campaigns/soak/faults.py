@@ -22,7 +22,7 @@ def others(member):
 
 
 def take_snapshot(cluster, member):
-    run(cluster.tool, "snapshot", "take", cluster.admin(member), "--timeout-ms", "110000")
+    run(cluster.tool, "cluster", "snapshot", cluster.admin(member), "--timeout-ms", "110000")
 
 
 @contextlib.contextmanager
@@ -210,7 +210,7 @@ def stuck_call(soak):
         "the call is stuck", lambda: json.loads(cluster.nodes[leader].get("/status?details=yes")).get("stuck_calls")
     )["first"]
     soak.hold()
-    run(cluster.tool, "resolve", call["id"], "--abandon", "--admin", *cluster.admins())
+    run(cluster.tool, "recover", "resolve", call["id"], "--abandon", "--admin", *cluster.admins())
 
 
 def crashing_request(soak):
@@ -226,7 +226,10 @@ def crashing_request(soak):
             return False
         invocation = statuses[halted[0]]["halted"]["invocation"]
         return (
-            capture(cluster.tool, "skip", invocation, "--admin", cluster.admin(halted[0]), "--confirm").returncode == 0
+            capture(
+                cluster.tool, "recover", "skip", invocation, "--admin", cluster.admin(halted[0]), "--confirm"
+            ).returncode
+            == 0
         )
 
     def is_rejected():

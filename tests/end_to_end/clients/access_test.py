@@ -151,7 +151,7 @@ def test_a_redis_transaction_does_not_open_its_commands_to_users():
 
 
 def test_openapi_has_the_access_of_each_operation():
-    paths = json.loads(run(vault, "openapi"))["paths"]
+    paths = json.loads(run(vault, "manifest", "--openapi"))["paths"]
     for access, kind in itertools.product(admitted_callers, ["request", "query", "stream"]):
         name = ("streams/" if kind == "stream" else "vault.") + name_of(access, kind)
         operations = paths["/v1/vault.Vault/{key}/" + name].values()

@@ -143,7 +143,7 @@ def test_native_protocol(token):
     records = journal_records(bank, "native", "--type", "Deposit")
     assert {record["principal"] for record in records} == {1}
     assert "principal 1" in run(bank, "replay", "trace", "--data", "native", str(records[0]["seq"]))
-    run(bank, "replay", "verify", "--data", "native")
+    run(bank, "verify", "--replay", "--data", "native")
 
 
 def test_redis_protocol(token):

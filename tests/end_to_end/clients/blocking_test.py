@@ -107,9 +107,9 @@ def test_a_block_survives_a_restart_and_a_restore(issuer):
         admin, principal = node.addresses["admin"], Native(node.port("listen"), alice).principal
         fails(2, ["at least 1"], kv, "credentials", "block", "0", "--admin", admin)
         change("block", principal, admin)
-        run(kv, "snapshot", "take", admin)
+        run(kv, "cluster", "snapshot", admin)
         node.kill()
-    run(kv, "snapshot", "restore", str(max(Path("data").glob("*.snp"))), "--data", "restored")
+    run(kv, "restore", str(max(Path("data").glob("*.snp"))), "--data", "restored")
     for data in ("data", "restored"):
         with serve(kv, data, *issuer.flags) as node:
             assert is_blocked(node, alice)

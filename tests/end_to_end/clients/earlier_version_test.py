@@ -105,9 +105,9 @@ def start_earlier_cluster(new_cluster, work, threads):
     cluster.admin_to_bind = lambda i: cluster.network.address(i, 7171)
     cluster.start_with_http(8080)
     leader = cluster.leader()
-    load(cluster.nodes[leader], 50_000)
-    run(lockstep, "snapshot", "take", cluster.admin(leader))
-    load(cluster.nodes[leader], 5000)
+    load(cluster.nodes[leader], 50_000, count_flag="--requests")
+    run(lockstep, "cluster", "snapshot", cluster.admin(leader))
+    load(cluster.nodes[leader], 5000, count_flag="--requests")
     # The earlier version may be unable to read later snapshots, so each further start begins in this version.
     cluster.program = f"{work}/releases/bank-2"
     cluster.wait_healthy()
@@ -123,7 +123,7 @@ def verify_both_releases(cluster):
     cluster.wait_healthy()
     cluster.stop_and_verify(replay=False)
     for i in range(3):
-        run(bank_second, "replay", "verify", "--data", cluster.data(i), *releases, "--executors", str(i + 1))
+        run(bank_second, "verify", "--replay", "--data", cluster.data(i), *releases, "--executors", str(i + 1))
 
 
 def restored_balance(data):
@@ -160,7 +160,7 @@ def test_requests_events_and_history_survive(work, new_cluster, threads):
         assert run_upgrade(cluster) == "upgraded"
         depositor.wait_for_progress()
         assert depositor.lost_connections == 0
-        load(cluster.nodes[cluster.leader()], 5000)
+        load(cluster.nodes[cluster.leader()], 5000, count_flag="--requests")
         cluster.kill_and_restart_leader()
         depositor.wait_for_progress()
         cluster.stop()
@@ -185,7 +185,7 @@ def test_requests_events_and_history_survive(work, new_cluster, threads):
 
 def test_earlier_backup_continues_and_restores_before_the_upgrade(work, new_cluster):
     cluster = start_earlier_cluster(new_cluster, work, 1)
-    backup = BackupRun(earlier_bank, cluster.admins(), "backup")
+    backup = BackupRun(earlier_bank, cluster.admins(), "backup", command=("backup", "run", "--to"))
     with Depositor(cluster) as depositor:
         depositor.wait_for_progress()
     cluster.wait_converged()
@@ -195,7 +195,7 @@ def test_earlier_backup_continues_and_restores_before_the_upgrade(work, new_clus
 
     backup = BackupRun(lockstep, cluster.admins(), "backup")
     assert run_upgrade(cluster) == "upgraded"
-    load(cluster.nodes[cluster.leader()], 5000)
+    load(cluster.nodes[cluster.leader()], 5000, count_flag="--requests")
     cluster.wait_converged()
     backup.wait_for_seq(end_of(lockstep, cluster.data(0))["seq"])
     backup.stop()
@@ -231,7 +231,7 @@ def test_member_that_missed_the_upgrade_returns_or_is_replaced(work, new_cluster
     with Depositor(cluster) as depositor:
         depositor.wait_for_progress()
         cluster.kill(missing)
-        assert run_upgrade(cluster, "--without", str(missing_id)) == "upgraded"
+        assert run_upgrade(cluster, "--without-members", str(missing_id)) == "upgraded"
         depositor.wait_for_progress()
         cluster.start(missing)
         if len(protocols) > 1:

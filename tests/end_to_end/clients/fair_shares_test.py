@@ -85,8 +85,8 @@ def test_one_user_cannot_fill_the_reply_store(access):
             half = node.metrics()['lockstep_stored_reply_limit_bytes{pool="small"}'] / 2
             node.wait("the metric shows the replies", lambda half=half: node.metrics()[stored_bytes] > half)
             assert node.metrics()[stored_bytes] < 1.1 * half
-            run(echo, "snapshot", "take", node.addresses["admin"])
-    run(echo, "replay", "verify", "--data", "data", "--executors", "3")
+            run(echo, "cluster", "snapshot", node.addresses["admin"])
+    run(echo, "verify", "--replay", "--data", "data", "--executors", "3")
 
 
 def test_many_greedy_users_leave_room_for_another(access):
@@ -173,7 +173,7 @@ def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new
 
         sessions = [Session(leader(), token).identity for token in tokens]
         for admin in cluster.admins():
-            run(lockstep, "snapshot", "take", admin)
+            run(lockstep, "cluster", "snapshot", admin)
         cluster.stop()
         cluster.start(0, 1, 2)
         attack()
@@ -208,7 +208,7 @@ def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings, access):
     settings, launcher = settings | access.settings, data_limit(400)
     with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
         hoard(node, access)
-        run(echo, "snapshot", "take", node.addresses["admin"])
+        run(echo, "cluster", "snapshot", node.addresses["admin"])
         assert "memory is full" not in node.log_text()
     with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
         node.stop()

@@ -63,7 +63,7 @@ def test_outcomes_and_streams():
     with serve(canvas, "canvas", *with_http, "--io", "epoll") as node:
         client, actor = Client(node), "/v1/Canvas/1/"
         document = json.load(client.open("/openapi.json"))
-        assert document == json.loads(run(canvas, "openapi"))
+        assert document == json.loads(run(canvas, "manifest", "--openapi"))
         assert "/v1/test.Canvas/{key}/streams/drawings" in document["paths"]
         responses = document["paths"]["/v1/catalog.Shelf/{key}/catalog.Item"]["post"]["responses"]
         for response in responses["200"], responses["409"], *document["components"]["responses"].values():
@@ -116,11 +116,11 @@ def test_keys_survive_a_snapshot_and_a_crash():
             for balance in range(1, 178):
                 assert client.deposit(3, f"key {balance}") == balance
                 if balance == 100 and not is_retry:
-                    run(bank, "snapshot", "take", node.addresses["admin"])
+                    run(bank, "cluster", "snapshot", node.addresses["admin"])
             assert client.call("/v1/Branch/3/Deposit", {}, "one more", status=429)["executed"] == "no"
             if is_retry:
                 node.stop()
-    run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
+    run(bank, "verify", "--replay", "--data", "restarted", "--executors", "3")
 
 
 def test_the_sequence_number_leads_to_the_trace():
@@ -152,7 +152,7 @@ def test_the_sequence_number_leads_to_the_trace():
         client.call("/v1/Canvas/1/Index", {})
         assert client.open("/v1/Canvas/1/Search").getheader("Lockstep-Seq") is None
         assert seq_of("Canvas/1/Index", {"unknown": 1}, status=400) is None
-        run(canvas, "snapshot", "take", node.addresses["admin"])
+        run(canvas, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
     with serve(canvas, "traced", *arguments) as node:
         assert send_all(use_keys=True) == keyed

@@ -53,7 +53,7 @@ class RawClient(contextlib.ExitStack):
 
 
 def bench(requests, *arguments):
-    report = run_json(bank, "bench", *connect, "--requests", str(requests), *arguments)
+    report = run_json(bank, "bench", *connect, "--count", str(requests), *arguments)
     assert report["replied"] == requests, report
 
 

@@ -78,7 +78,7 @@ def node(work):
     with serve(kv, work + "/data", *with_resp, settings={"node.advertise_resp": "db1:6000"}) as started:
         yield started
         started.stop()
-    run(kv, "replay", "verify", "--data", work + "/data", "--executors", "2")
+    run(kv, "verify", "--replay", "--data", work + "/data", "--executors", "2")
 
 
 def test_sentinel_names_the_advertised_address(node):

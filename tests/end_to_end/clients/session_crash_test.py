@@ -20,4 +20,4 @@ def test_session_survives_kills(work):
         node = serve(bank, data, listen=listen)
     client.finish()
     node.stop()
-    run(bank, "replay", "verify", "--data", data, "--executors", "2")
+    run(bank, "verify", "--replay", "--data", data, "--executors", "2")

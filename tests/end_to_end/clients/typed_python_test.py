@@ -23,7 +23,7 @@ python = "env", f"PYTHONPATH={python_env['PYTHONPATH']}:.", sys.executable, "-B"
 
 def generate(program, edit=lambda document: document):
     """Writes the module PROGRAM_api to the working directory."""
-    Path("openapi.json").write_text(edit(run(program, "openapi")))
+    Path("openapi.json").write_text(edit(run(program, "manifest", "--openapi")))
     run(*python, "-m", "lockstep.generate", "openapi.json", "--output", f"{os.path.basename(program)}_api.py")
 
 

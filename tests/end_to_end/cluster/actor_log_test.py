@@ -66,11 +66,11 @@ def test_each_line_is_logged_once(work):
     assert lines(data, live) == expected, lines(data, live)
     expected.append("adder/1 adds 6 to 15")
 
-    run(poison, "replay", "verify", "--data", data, "--log", replayed)
+    run(poison, "verify", "--replay", "--data", data, "--log", replayed)
     assert lines(data, replayed) == expected, lines(data, replayed)
-    run(poison, "replay", "verify", "--data", data, "--executors", "3", "--log", replayed_parallel)
+    run(poison, "verify", "--replay", "--data", data, "--executors", "3", "--log", replayed_parallel)
     assert lines(data, replayed_parallel) == expected, lines(data, replayed_parallel)
-    run(poison, "replay", "verify", "--data", data, "--log", work + "/none/file", status=7)
+    run(poison, "verify", "--replay", "--data", data, "--log", work + "/none/file", status=7)
 
     # A write error stops the actor log, but the node keeps running.
     with start(data, "/dev/full") as node:

@@ -43,7 +43,7 @@ def test_members_move(new_cluster):
         # Add a learner that is not listed in any other member's configuration.
         cluster.join(3, 4, *on("localhost"))
         fails(5, ["wildcard"], lockstep, "cluster", "add", "4", "0.0.0.0:1", "--admin", cluster.admin(cluster.leader()))
-        cluster.change("add", 4, cluster.peers[3])
+        cluster.change("add", 4, cluster.peers[3], "--learner")
         check_serves(cluster)
         (cluster.peers[3],) = on("127.0.0.4")
         cluster.restart(3, {})
@@ -84,7 +84,7 @@ def test_names_appear_and_change(new_cluster, request):
         start_on(0, "127.0.0.1")
         start_on(1, "127.0.0.2")
         cluster.wait_log("cannot resolve db2", 0)
-        fails(5, ["cannot resolve db2"], lockstep, "snapshot", "take", "db2:1")
+        fails(5, ["cannot resolve db2"], lockstep, "cluster", "snapshot", "db2:1")
         hosts.write_text("127.0.0.2 db2\n")
         check_serves(cluster)
         cluster.kill(1)

@@ -91,7 +91,7 @@ def test_local_requests(work):
             assert status(port, "POST /snapshot", Authorization=bearer, **page) == 403, page
             assert status(port, "GET /status", **page) == status(monitoring, "GET /metrics", **page) == 403, page
         assert status(port, "POST /snapshot", Authorization=bearer) == status(port, "GET /status") == 200
-        run(program, "snapshot", "take", f"localhost:{port}")
+        run(program, "cluster", "snapshot", f"localhost:{port}")
         for path in monitoring_paths:
             node.wait(
                 f"{path} succeeds", lambda: status(port, "GET " + path) == status(monitoring, "GET " + path) == 200
@@ -123,8 +123,8 @@ def test_impostor_gets_no_token(work):
                     "env",
                     "LOCKSTEP_ADMIN_TOKEN_FILE=" + secret,
                     program,
+                    "cluster",
                     "snapshot",
-                    "take",
                     "%s:%d" % server.server_address,
                 )
     assert received == [None] * 6, received
@@ -148,7 +148,7 @@ def test_command_survives_a_reset_tls_connection(work):
                 connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
         threading.Thread(target=reset, daemon=True).start()
-        fails(5, ["no reply"], program, "snapshot", "take", "https://%s:%d" % server.getsockname(), "--ca-file", ca)
+        fails(5, ["no reply"], program, "cluster", "snapshot", "https://%s:%d" % server.getsockname(), "--tls-ca", ca)
 
 
 def check_other_host(work, node, ca, token):
@@ -159,7 +159,7 @@ def check_other_host(work, node, ca, token):
             status(port, "GET /status", ca, other_host, Host="node.example", Authorization="Bearer " + presented)
             == expected
         )
-    run(program, "snapshot", "take", f"{other_host[0]}:{port}")  # A local command may use any address of the host.
+    run(program, "cluster", "snapshot", f"{other_host[0]}:{port}")  # A local command may use any address of the host.
     idle = [socket.create_connection(("127.0.0.1", port), source_address=other_host) for _ in range(100)]
     assert node.status() and idle[-1].recv(1) == b""
 
@@ -184,12 +184,12 @@ def test_remote_requests(work, is_isolated, wildcard):
     }
     with serve(program, work + "/data", settings=settings, admin=wildcard if is_isolated else "127.0.0.1:0") as node:
         port = node.port("admin")
-        take = (program, "snapshot", "take", f"https://127.0.0.1:{port}")
+        take = (program, "cluster", "snapshot", f"https://127.0.0.1:{port}")
         run(*take[:-1], f"127.0.0.1:{port}")
-        run(*take, "--ca-file", first, "--token-file", token)
+        run(*take, "--tls-ca", first, "--token-file", token)
         fails(2, ["cannot verify the certificate"], *take, "--token-file", token)
-        fails(2, ["cannot verify the certificate"], *take[:-1], f"https://localhost:{port}", "--ca-file", first)
-        fails(2, ["pass --token-file"], *take, "--ca-file", first)
+        fails(2, ["cannot verify the certificate"], *take[:-1], f"https://localhost:{port}", "--tls-ca", first)
+        fails(2, ["pass --token-file"], *take, "--tls-ca", first)
         client = http.client.HTTPSConnection("127.0.0.1", port, context=ssl.create_default_context(cafile=first))
         client.request("GET", "/status")
         assert work not in client.getresponse().read().decode()
@@ -201,12 +201,12 @@ def test_remote_requests(work, is_isolated, wildcard):
         write_secret(work, "node.pem", "not a certificate")
         write_secret(work, "token", "short")
         reload(node, f"stay in use: the certificate {work}/node.pem")
-        run(*take, "--ca-file", first, "--token-file", old_token)
+        run(*take, "--tls-ca", first, "--token-file", old_token)
 
         second = issue_certificate(work, "second")
         write_secret(work, "token", "b" * 32)
         reload(node)
-        fails(2, ["rejected the admin token"], *take, "--ca-file", second, "--token-file", old_token)
+        fails(2, ["rejected the admin token"], *take, "--tls-ca", second, "--token-file", old_token)
         os.unlink(work + "/data/admin.token")
         run("env", "LOCKSTEP_ADMIN_CA_FILE=" + second, "LOCKSTEP_ADMIN_TOKEN_FILE=" + token, *take)
         node.stop()

@@ -25,7 +25,7 @@ def test_the_sums_survive_a_failover_and_a_restart(new_cluster):
         put(cluster, [1, 2, 3, 3, 4])
         wait_for_items(cluster, 5)
 
-        run(vault, "snapshot", "take", cluster.admin(cluster.leader()))
+        run(vault, "cluster", "snapshot", cluster.admin(cluster.leader()))
         put(cluster, [4, 5])
         cluster.kill_and_restart_leader()
         wait_for_items(cluster, 7)

@@ -21,7 +21,7 @@ def key_survives(node):
 
 def test_standalone_clock_jumps(work):
     with serve(kv, f"{work}/data", *with_resp, env=set_clock(work, "+0")) as node:
-        accept = (lockstep, "clock", "accept", "--admin", node.addresses["admin"])
+        accept = (lockstep, "recover", "clock", "--admin", node.addresses["admin"])
         write_key(node)
         set_clock(work, "-365d")
         fails(2, ["cannot move backward"], *accept)
@@ -69,7 +69,7 @@ def test_leader_clock_jumps(work, new_cluster):
         )
         fails(5, [], *status, *cluster.admins(), "--strict")
         fails(5, ["the clock of node 1"], lockstep, "cluster", "transfer", "1", "--admin", *cluster.admins())
-        fails(2, ["leader"], lockstep, "clock", "accept", "--admin", cluster.admin(0))
+        fails(2, ["leader"], lockstep, "recover", "clock", "--admin", cluster.admin(0))
         set_clock(work, "+0")
         cluster.wait_log("agrees with cluster time again", 0)
         cluster.wait("all members are healthy", lambda: capture(*status, *cluster.admins(), "--strict").returncode == 0)

@@ -27,7 +27,7 @@ def shutdown_transfers_leadership(cluster):
 
 def status_reports_quorum(cluster):
     admins = cluster.admins()
-    compared = run(lockstep, "hash", "compare", *[f"http://{admin}" for admin in admins])
+    compared = run(lockstep, "cluster", "compare", *[f"http://{admin}" for admin in admins])
     assert "\nequal up to batch " in compared, compared
     status = cluster.wait_healthy()
     assert [row["node"] for row in status["members"]] == [1, 2, 3], status
@@ -102,7 +102,7 @@ def test_a_follower_catches_up_after_frequent_snapshots(new_cluster):
         addresses = ",".join(cluster.address(i) for i in range(3) if i != follower)
 
         def has_snapshots():
-            run(bank, "bench", "--connect", addresses, "--requests", "20000", "--workload", "deposits")
+            run(bank, "bench", "--connect", addresses, "--count", "20000", "--workload", "deposits")
             return leader.log_text().count("saved snapshot") >= 4
 
         cluster.wait("the leader has taken several snapshots", has_snapshots)

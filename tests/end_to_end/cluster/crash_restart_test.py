@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from node import Redis
+from node import Redis, run
 from poison_node import poison_add, poison_total, send_fault, serve
-from programs import poison
+from programs import lockstep, poison
 from support import serve_fails
 
 restart_line = "the process has restarted itself after a crash"
@@ -78,6 +78,8 @@ def test_cluster_skips_a_crashing_request(new_cluster):
     for node in cluster.nodes:
         wait_for_skip(node)
 
+    (ban,) = cluster.nodes[cluster.leader()].status()["bans"]
+    run(lockstep, "recover", "unban", ban["invocation"], "--admin", cluster.admin(0))
     assert poison_add(cluster, 1) == 2
     cluster.wait_converged()
     assert [poison_total(node) for node in cluster.nodes] == [2] * 3

@@ -130,12 +130,11 @@ class Kubernetes(contextlib.ExitStack):
                 raise AssertionError(f"the test does not know `kubectl {' '.join(words)}`")
 
     def follow(self, heading):
-        (assignment,) = (line for line in readme_commands("Create the cluster") if line.startswith("all="))
         commands = readme_commands(heading)
         assert commands
         for command in commands:
             if command.startswith("kubectl "):
-                self.kubectl(*shlex.split(run("bash", "-c", f"{assignment}; echo {command}"))[1:])
+                self.kubectl(*shlex.split(command)[1:])
             else:
                 run(
                     "env",
@@ -195,7 +194,7 @@ def check_backups(cluster):
         with Process(lockstep, *cluster.localize(command, 0).split()[1:]) as backup:
             backup.wait(
                 "the backup can restore",
-                lambda: capture(lockstep, "backup", "status", "store:bucket/bank").returncode == 0,
+                lambda: capture(lockstep, "info", "store:bucket/bank").returncode == 0,
             )
             backup.stop()
         shutil.rmtree("bucket")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Destroys two of three members. After `cluster force-reconfigure`, the survivor leads alone and two new members join."""
+"""Destroys two of three members. After `recover force-reconfigure`, the survivor leads alone and two new members join."""
 
 import shutil
 
@@ -19,7 +19,7 @@ def test_survivor_leads_and_new_members_join(new_cluster):
     for i in (1, 2):
         shutil.rmtree(cluster.data(i))
 
-    report = run_json(lockstep, "cluster", "force-reconfigure", "--data", cluster.data(0))
+    report = run_json(lockstep, "recover", "force-reconfigure", "--data", cluster.data(0))
     assert report["node"] == 1 and report["removed"] == [2, 3], report
     cluster.start(0)
     assert cluster.leader() == 0

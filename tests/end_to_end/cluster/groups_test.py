@@ -50,7 +50,9 @@ class Groups(contextlib.ExitStack):
         for name in names:
             self.start(name)
         groups = map("=".join, self.addresses.items())
-        relay = Process(lockstep, "link", *groups, "--token-file", "{group}.token", "--monitoring", "127.0.0.1:0")
+        relay = Process(
+            lockstep, "cluster", "link", *groups, "--token-file", "{group}.token", "--monitoring", "127.0.0.1:0"
+        )
         self.relay = self.enter_context(relay)
         self.relay.wait_log("all groups are linked")
         self.clients["us"].deposit(1, 1000)
@@ -139,7 +141,15 @@ def test_an_operator_resumes_a_link_and_decides_the_calls_in_doubt():
         wait_until("eu has its outcomes", lambda: groups.clients["eu"].total("unsettled_cents") == 0)
         us.transfer(1, "eu", 2, 200)
         groups.settle()
-        resume = lockstep, "link", *map("=".join, groups.addresses.items()), "--token-file", "{group}.token", "--resume"
+        resume = (
+            lockstep,
+            "cluster",
+            "link",
+            *map("=".join, groups.addresses.items()),
+            "--token-file",
+            "{group}.token",
+            "--resume",
+        )
         fails(5, ["no link between these groups has stopped"], *resume)
 
         groups.nodes["eu"].stop()
@@ -173,9 +183,9 @@ def test_an_operator_resumes_a_link_and_decides_the_calls_in_doubt():
             request = rf'regions.Credit .*"cents": {cents}\b'
             assert re.search(request, run(regions, "replay", "trace", seq, "--data", "eu"))
             assert re.search(rf"call {call.split('#')[1]}.*{request}", state), state
-        fails(2, ["is in doubt"], lockstep, "resolve", first, "--retry", *admin)
-        capture(lockstep, "resolve", first, "--abandon", *admin)
-        capture(lockstep, "resolve", second, "--fail", *admin)
+        fails(2, ["is in doubt"], lockstep, "recover", "resolve", first, "--retry", *admin)
+        capture(lockstep, "recover", "resolve", first, "--abandon", *admin)
+        capture(lockstep, "recover", "resolve", second, "--fail", *admin)
         wait_until("the calls have ended", lambda: eu.total("unsettled_cents") == 0)
         assert eu.balance(2) == 124
 
@@ -206,16 +216,32 @@ def test_the_relay_names_its_mistakes():
     ):
         group = "us=" + us.addresses["listen"]
         fails(
-            2, ["us does not accept this client as its relay"], lockstep, "link", group, "--token-file", "other.token"
+            2,
+            ["us does not accept this client as its relay"],
+            lockstep,
+            "cluster",
+            "link",
+            group,
+            "--token-file",
+            "other.token",
         )
-        fails(2, ["us: ", "token"], lockstep, "link", group, "--token-file", "wrong.token")
+        fails(2, ["us: ", "token"], lockstep, "cluster", "link", group, "--token-file", "wrong.token")
         eu_group = "eu=" + eu.addresses["listen"]
-        fails(2, ["the program of eu has no GroupLink"], lockstep, "link", eu_group, "--token-file", "relay.token")
-        with Process(lockstep, "link", group, eu_group, "--token-file", "relay.token") as relay:
+        fails(
+            2,
+            ["the program of eu has no GroupLink"],
+            lockstep,
+            "cluster",
+            "link",
+            eu_group,
+            "--token-file",
+            "relay.token",
+        )
+        with Process(lockstep, "cluster", "link", group, eu_group, "--token-file", "relay.token") as relay:
             relay.wait_log("the link from eu to eu is waiting: the program of eu has no GroupLink")
             relay.stop()  # It has kept running for the other group.
-        fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
-    fails(2, ["use NAME=HOST:PORT"], lockstep, "link", "127.0.0.1:7070")
+        fails(2, ["repeats the name or an address"], lockstep, "cluster", "link", group, "eu=" + us.addresses["listen"])
+    fails(2, ["use NAME=HOST:PORT"], lockstep, "cluster", "link", "127.0.0.1:7070")
     fails(2, ["needs a program with a GroupLink"], bank, "dev", "--groups", "us,eu")
     fails(2, ["different names"], regions, "dev", "--free-ports", "--groups", "us,us")
     os.mkdir("single")

@@ -75,7 +75,7 @@ def test_rlimits(work):
         redis = Redis(node.port("resp"))
         assert redis.ask("ADD", 1) == 1
         crowd = [Redis(node.port("resp")) for _ in range(300)]
-        run(program, "snapshot", "take", node.addresses["admin"])
+        run(program, "cluster", "snapshot", node.addresses["admin"])
         node.wait_log("max_connections is lowered from 4096 to 64")
         if memory[0] in limits:
             node.wait_log("can need twice [genesis] reply_bytes")
@@ -93,9 +93,9 @@ def test_fresh_volumes(work):
     assert os.listdir(data) == ["lost+found"]
     with serve(program, data, *with_resp, launcher=("env", "-u", "HOME")) as node:
         assert add(node, 7) == 7
-        run(program, "snapshot", "take", node.addresses["admin"])
+        run(program, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
-    run(program, "snapshot", "restore", str(next(Path(data).glob("*.snp"))), "--data", restored)
+    run(program, "restore", str(next(Path(data).glob("*.snp"))), "--data", restored)
     run(program, "journal", "cut", data, "1..2", "-o", cut)
     with serve(program, restored, *with_resp) as node:
         assert add(node, 1) == 8

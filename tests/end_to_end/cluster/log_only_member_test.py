@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A member stops executing when its state diverges (it is "fenced") or when a message keeps crashing it (it "halts").
-In both cases it must still count towards the quorum, and must converge after `cluster unfence`."""
+In both cases it must still count towards the quorum, and must converge after `recover unfence`."""
 
 import os
 import shutil
@@ -25,7 +25,7 @@ def kill_leader(cluster):
 
 def unfence(cluster):
     """Restarts the faulty member in the healthy environment, and returns the tool's report."""
-    command = [lockstep, "cluster", "unfence", "--data", cluster.data(faulty)]
+    command = [lockstep, "recover", "unfence", "--data", cluster.data(faulty)]
     run(*command, status=7)  # The running node holds the directory lock.
     cluster.stop(faulty)
     text = run(*command[:-1], shutil.copytree(cluster.data(faulty), "copy"))
@@ -71,7 +71,7 @@ def test_fenced_member_votes(new_cluster):
     )
     fails(
         1,
-        [f"lockstep cluster unfence --admin {' '.join(cluster.admins())}"],
+        [f"lockstep recover unfence --admin {' '.join(cluster.admins())}"],
         lockstep,
         "cluster",
         "status",
@@ -102,7 +102,9 @@ def test_halted_member_votes(new_cluster):
     assert poison_add(cluster, 1, 40) == 80 + crash_value
     assert poison_total(node) <= 40  # The state before the crashing message.
     invocation = node.status()["halted"]["invocation"]
-    fails(2, ["has executed it"], lockstep, "skip", invocation, "--admin", cluster.admin(faulty), "--confirm")
+    fails(
+        2, ["has executed it"], lockstep, "recover", "skip", invocation, "--admin", cluster.admin(faulty), "--confirm"
+    )
     assert unfence(cluster)["crashed_invocation"] == invocation
     cluster.start(killed)
     check_convergence(cluster, 80 + crash_value)

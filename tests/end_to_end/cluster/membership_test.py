@@ -2,7 +2,8 @@
 """Transfers leadership and replaces node 3 with node 4 under load. Every request must execute exactly once, and the removed
 node must exit and stay out of the cluster."""
 
-from node import ExactlyOnceClient
+from cluster import peer_port
+from node import ExactlyOnceClient, Process
 from programs import bank, bank_client, lockstep
 from support import run_json, serve_fails
 
@@ -19,17 +20,18 @@ def transfer_leadership(cluster):
 
 
 def invalid_changes_are_rejected(cluster):
-    for arguments, hint in ((("remove", "3"), "--force-below-three"), (("promote", "4"), "add it first")):
+    for arguments, hint in ((("remove", "3"), "--force-below-three"), (("add", "4"), "add it first")):
         report = change(cluster, *arguments, status=5)
         assert report["outcome"] == "rejected" and hint in report["message"], report
 
 
 def replace_member(cluster):
     cluster.join(3, node_id=4)
-    added = change(cluster, "add", "4", cluster.peers[3])
+    added = change(cluster, "add", "4", cluster.peers[3], "--learner")
     assert added["outcome"] == "done" and added["batch"] > 1, added
-    assert change(cluster, "add", "4", cluster.peers[3])["message"] == "no change needed"
-    cluster.change("promote", 4)
+    assert change(cluster, "add", "4", cluster.peers[3], "--learner")["message"] == "no change needed"
+    assert cluster.status(cluster.leader())["members"][3]["role"] == "learner"
+    cluster.change("add", 4)
     cluster.change("remove", 3)
     removed = cluster.wait_exit(2)
     assert removed.process.returncode != 0
@@ -50,5 +52,16 @@ def test_member_is_replaced_under_load(new_cluster):
     status = cluster.wait_healthy()
     assert [row["node"] for row in status["members"]] == [1, 2, 4] and status["equal_up_to"] > 0, status
     idle_follower = next(i for i in cluster.running() if i != cluster.leader())
-    assert run_json(lockstep, "snapshot", "take", cluster.admin(idle_follower))["batch"] > status["equal_up_to"]
+    assert run_json(lockstep, "cluster", "snapshot", cluster.admin(idle_follower))["batch"] > status["equal_up_to"]
     cluster.stop_and_verify()
+
+
+def test_add_waits_for_the_member_and_promotes_it(new_cluster):
+    cluster = new_cluster(bank)
+    address = cluster.network.address(3, peer_port + 4)
+    add = lockstep, "cluster", "add", "4", address, "--admin", cluster.admin((cluster.leader() + 1) % 3)
+    with Process(*add) as command:
+        command.wait_log(f"waiting until node 4 connects from {address}")
+        cluster.join(3, node_id=4)
+        assert command.finish().startswith("done: ")
+    assert [member["role"] for member in cluster.status(cluster.leader())["members"]] == ["voter"] * 4

@@ -78,7 +78,7 @@ def fill(cluster, is_enough):
                 "bench",
                 "--connect",
                 cluster.address(cluster.leader()),
-                "--requests",
+                "--count",
                 "1000000",
                 "--connections",
                 "2",
@@ -122,12 +122,12 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     assert log.index("memory is running low") < log.index("memory is full")
 
     # The member can still take a snapshot and restart, and it outlives a replay in its cgroup.
-    run(lockstep, "snapshot", "take", cluster.admin(small))
+    run(lockstep, "cluster", "snapshot", cluster.admin(small))
     cluster.kill(small)
     cluster.start(small)
     cluster.wait_converged()
     cgroup, node = cluster.cgroups[small], cluster.nodes[small]
-    replay = (cluster.program, "replay", "verify", "--from", "end", "--data", cluster.data(small))
+    replay = (cluster.program, "verify", "--replay", "--from", "end", "--data", cluster.data(small))
     run(*cgroup.launcher, *replay, status=7 if cgroup.is_v2 else -signal.SIGKILL)
     # The restart has freed some memory.
     cgroup.limit(int(node.metrics()["lockstep_memory_used_bytes"] / 2**20) + 50)

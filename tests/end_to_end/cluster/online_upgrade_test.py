@@ -78,16 +78,16 @@ def test_failures_leave_the_old_release():
         wait_release(cluster, 1)
 
         cluster.stop(2)
-        fails(5, ["--without 3"], *cluster.upgrade_command(2))
+        fails(5, ["--without-members 3"], *cluster.upgrade_command(2))
         for i in (0, 1):
             with open(cluster.config(i), "a") as config:
                 config.write(f"genesis.message_bytes = {2 << 20}\n")
             if i == 0:
-                rejected = capture(*cluster.upgrade_command(2, "--without", "3"), status=5)
+                rejected = capture(*cluster.upgrade_command(2, "--without-members", "3"), status=5)
                 assert "different [genesis] settings" in rejected.stderr and "pausing" not in rejected.stdout, rejected
         cluster.overrides[2] = {"genesis.message_bytes": 2 << 20}
         with fault(cluster, 1, "hang-migration") as reached:
-            command = Process(*cluster.upgrade_command(2, "--without", "3"))
+            command = Process(*cluster.upgrade_command(2, "--without-members", "3"))
             reached()
             # Delete the executable. The members must still switch to the copy that they opened for the trial migration.
             os.unlink(f"{cluster.releases}/ledger-2")
@@ -229,7 +229,7 @@ def test_hot_fix_then_upgrade():
         halted = cluster.wait_halted()
         cluster.stop()
         fixed = patched_build(cluster.program, build, f"{cluster.work}/fixed", (b"LEDGER_CRASHES", b"LEDGER_REPAIRS"))
-        run(fixed, "replay", "verify", "--data", cluster.data(halted[0]))
+        run(fixed, "verify", "--replay", "--data", cluster.data(halted[0]))
         os.replace(fixed, cluster.program)
         cluster.start(0, 1, 2)
         client.wait_rounds()

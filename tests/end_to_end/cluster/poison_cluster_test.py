@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A cluster skips a crashing request, or halts until one `lockstep skip` resumes it. No query can stop a member."""
+"""A cluster skips a crashing request, or halts until one `lockstep recover skip` resumes it. No query can stop a member."""
 
 import json
 import re
@@ -57,15 +57,23 @@ def halt(cluster):
 def skip(cluster, invocation, admin, *options):
     def is_decided():
         cluster.restart_exited()
-        return capture(lockstep, "skip", invocation, "--admin", admin, *options).returncode == 0
+        return capture(lockstep, "recover", "skip", invocation, "--admin", admin, *options).returncode == 0
 
     wait_until("the skip is decided", is_decided, cluster.logs)
 
 
 def halted_cluster_resumes(cluster):
     invocation, admin = halt(cluster)
-    fails(None, [f"lockstep skip {invocation} --admin"], lockstep, "cluster", "status", "--admin", *cluster.admins())
-    fails(2, [f"has halted at {invocation}"], lockstep, "skip", invocation + "0", "--admin", admin)
+    fails(
+        None,
+        [f"lockstep recover skip {invocation} --admin"],
+        lockstep,
+        "cluster",
+        "status",
+        "--admin",
+        *cluster.admins(),
+    )
+    fails(2, [f"has halted at {invocation}"], lockstep, "recover", "skip", invocation + "0", "--admin", admin)
     skip(cluster, invocation, admin)
     assert poison_add(cluster, 1) == 2
 
@@ -73,7 +81,7 @@ def halted_cluster_resumes(cluster):
 def absent_members_agree(cluster):
     cluster.stop(2)
     invocation, admin = halt(cluster)
-    command = (lockstep, "skip", invocation, "--admin", admin)
+    command = (lockstep, "recover", "skip", invocation, "--admin", admin)
     cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
     skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 3
@@ -167,7 +175,7 @@ def test_a_confirmed_skip_ends_a_halt_while_a_member_awaits_repair(new_cluster):
     cluster.launch(2)
     cluster.wait_log("journal repair is waiting for a leader", 2)
     admin_port_reports_the_repair(cluster.nodes[2], cluster.admin_to_bind(2))
-    assert "node 3 did not reply" in capture(lockstep, "skip", invocation, "--admin", admin, status=5).stderr
+    assert "node 3 did not reply" in capture(lockstep, "recover", "skip", invocation, "--admin", admin, status=5).stderr
     skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 2
     cluster.wait("the member is repaired", lambda: cluster.status(2)["role"] == "follower")
@@ -203,7 +211,10 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
     invocation = cluster.nodes[0].status()["halted"]["invocation"]
     cluster.wait(
         "the skip is rejected",
-        lambda: "cannot rule that out" in capture(lockstep, "skip", invocation, "--admin", cluster.admin(0)).stderr,
+        lambda: (
+            "cannot rule that out"
+            in capture(lockstep, "recover", "skip", invocation, "--admin", cluster.admin(0)).stderr
+        ),
     )
     skip(cluster, invocation, cluster.admin(0), "--confirm")
     assert poison_add(cluster, 1) == 1
@@ -225,12 +236,12 @@ def test_an_operator_skips_a_request_that_gets_the_members_killed(new_cluster):
         for i in range(3):
             cluster.launch(i)
         cluster.wait_log("the handler sleeps", 0, 1, 2)
-        return re.search(r"lockstep skip (\S+) --data", cluster.logs())
+        return re.search(r"lockstep recover skip (\S+) --data", cluster.logs())
 
     invocation = wait_until("a log names the invocation", find_invocation, cluster.logs)[1]
     cluster.end()
     for i in range(3):
-        command = (lockstep, "skip", invocation, "--data", cluster.data(i))
+        command = (lockstep, "recover", "skip", invocation, "--data", cluster.data(i))
         fails(2, ["clients may have seen", "--confirm"], *command)
         run(*command, "--confirm")
     cluster.start(0, 1, 2)

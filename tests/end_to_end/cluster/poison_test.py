@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A null dereference or a failed assertion is a trap. After any other fault has crashed the program twice, the node skips
 the handler, but only if no client has seen a result of the batch. Otherwise, and with on_crash = "halt", it halts.
-`lockstep skip` then makes the node and every replay skip one invocation."""
+`lockstep recover skip` then makes the node and every replay skip one invocation."""
 
 import contextlib
 import json
@@ -61,12 +61,12 @@ def test_null_and_assertion_are_traps(data):
         timers = json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"]
         assert [timer["trap"] for timer in timers] == ["null_pointer", "assertion"]
         for timer in timers:
-            capture(lockstep, "resolve", timer["id"], "--discard", "--admin", node.addresses["admin"])
+            capture(lockstep, "recover", "resolve", timer["id"], "--discard", "--admin", node.addresses["admin"])
         node.wait("the timers are cancelled", lambda: not node.status()["alerts"])
         traps = sum(node.metrics()[f'lockstep_traps_total{{kind="{kind}"}}'] for kind in ("null_pointer", "assertion"))
         assert "null pointer" in poison_probe(node, "null")
         node.stop()
-    assert run_json(poison, "replay", "verify", "--data", data, "--executors", "1")["traps"] == traps >= 7
+    assert run_json(poison, "verify", "--replay", "--data", data, "--executors", "1")["traps"] == traps >= 7
 
 
 def test_a_trap_leaves_no_exception_and_a_bounded_leak(data):
@@ -88,11 +88,11 @@ def test_a_crash_is_skipped_and_its_request_is_banned(data):
             assert isinstance(Redis(node.port("resp")).ask("ADD", 1), int)
             assert node.metrics()["lockstep_skipped_crashes"] == 1
             alert, ban = node.status()["alerts"]
-            assert f"lockstep unban {invocation}" in ban
+            assert f"lockstep recover unban {invocation}" in ban
             assert invocation in alert and "faulty/1" not in alert
             assert "faulty/1" in run(lockstep, "cluster", "status", "--admin", node.addresses["admin"])
             node.stop()
-    assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 1
+    assert run_json(poison, "verify", "--replay", "--data", data)["traps"] == 1
     rebuilt = patched_build(poison, re.search(r"Build ID: (\w+)", run("readelf", "-n", poison))[1], data + ".new")
     with serve(data, env=fixed, program=rebuilt) as node:
         assert send_fault(node, "request", "wild").read() == 0 and not node.status()["alerts"]
@@ -106,9 +106,9 @@ def test_a_handler_that_a_timer_calls_is_banned_until_an_operator_ends_the_ban(d
         assert Redis(node.port("resp")).ask("ADD", 1) == 1
         node.stop()
     assert "first_key" in run(poison, "journal", "dump", data, "--type", "ban")
-    run(poison, "replay", "verify", "--data", data)
+    run(poison, "verify", "--replay", "--data", data)
     with serve(data, on_crash="skip", env=fixed) as node:
-        unban = lockstep, "unban", invocation, "--admin", node.addresses["admin"]
+        unban = lockstep, "recover", "unban", invocation, "--admin", node.addresses["admin"]
         capture(*unban)  # On a loaded machine, the command may stop waiting.
         node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
         fails(2, ["has no ban"], *unban)
@@ -227,19 +227,21 @@ def test_stuck_calls_are_listed_and_resolved(data):
         assert "faulty/1" not in node.get("/status")
         first, second = (call["id"] for call in json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"])
         fails(5, [f"call {first} is stuck", "2 stuck calls"], lockstep, "cluster", "status", "--strict", *admin)
-        retry = (lockstep, "resolve", first, "--retry", *admin)
+        retry = (lockstep, "recover", "resolve", first, "--retry", *admin)
         node.wait("the retry fails", lambda: re.search("is still stuck.*assertion", capture(*retry, status=5).stderr))
-        fails(2, ["exactly one"], lockstep, "resolve", first, *admin)
+        fails(2, ["exactly one"], lockstep, "recover", "resolve", first, *admin)
         for call, how in (first, "--abandon"), (second, "--discard"):
-            capture(lockstep, "resolve", call, how, *admin)  # On a loaded machine, the command may stop waiting.
+            capture(
+                lockstep, "recover", "resolve", call, how, *admin
+            )  # On a loaded machine, the command may stop waiting.
         node.wait("no call is stuck", lambda: not node.status()["alerts"])
-        fails(2, ["is not stuck"], lockstep, "resolve", first, "--discard", *admin)
+        fails(2, ["is not stuck"], lockstep, "recover", "resolve", first, "--discard", *admin)
         assert poison_probe(node)["skipped_calls"] == 1
         node.stop()
     records = journal_records(lockstep, data, "--type", "resolve")
     calls = {record["body"]["resolution"]: record["body"]["call"] for record in records}
     assert calls.keys() == {"retry", "abandon", "discard"} and calls["retry"] == calls["abandon"] != calls["discard"]
-    assert run_json(poison, "replay", "verify", "--data", data, "--executors", "3")["verdict"] == "equal"
+    assert run_json(poison, "verify", "--replay", "--data", data, "--executors", "3")["verdict"] == "equal"
 
 
 def test_every_handler_can_be_skipped(data):
@@ -255,29 +257,29 @@ def test_every_handler_can_be_skipped(data):
         ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
         ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault"),
     ):
-        run(lockstep, "skip", crash_twice(data, *case), "--data", data)
+        run(lockstep, "recover", "skip", crash_twice(data, *case), "--data", data)
     with serve(data) as node:
         counts = poison_probe(node)
         assert counts["skipped_calls"] == 1, counts
         node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > counts["beats"])
         node.stop()
-    verdict = run_json(poison, "replay", "verify", "--data", data, "--executors", "4")
+    verdict = run_json(poison, "verify", "--replay", "--data", data, "--executors", "4")
     assert verdict["verdict"] == "equal" and verdict["traps"] == 8, verdict  # Seven skips and one exception.
 
 
 def test_halted_node_resumes_its_periodic_timer(data):
     with serve(data) as node:
         assert Redis(node.port("resp")).ask("ADD", 6) == 6
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
     invocation = crash_twice(data, "beat", "wild", SIGSEGV, "timer poison.Beat")
     # This replay starts at the beginning of the journal, not at the snapshot.
-    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "verify", "--data", data)
-    skip = [lockstep, "skip", "--data", data]
+    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "verify", "--replay", "--data", data)
+    skip = [lockstep, "recover", "skip", "--data", data]
     for _ in range(2):
         with serve(data) as node:
             assert node.status()["halted"]["invocation"] == invocation, node.status()
-            node.wait_log(f"lockstep skip {invocation} --data {data}")
+            node.wait_log(f"lockstep recover skip {invocation} --data {data}")
             assert poison_total(node) == 6 and poison_probe(node)["beats"] == 3
             assert "halted" in str(Redis(node.port("resp")).ask("ADD", 1))
             run(*skip, invocation, status=7)  # The node holds the directory lock.
@@ -291,18 +293,18 @@ def test_halted_node_resumes_its_periodic_timer(data):
 
 
 def test_second_skip_cancels_a_periodic_timer(data):
-    run(lockstep, "skip", crash_twice(data, "beat", "wild", SIGSEGV), "--data", data)
+    run(lockstep, "recover", "skip", crash_twice(data, "beat", "wild", SIGSEGV), "--data", data)
     for _ in range(2):
         with serve(data, wait=False) as node:
             invocation = blamed(node, SIGSEGV, "timer poison.Beat")
-    run(lockstep, "skip", invocation, "--data", data)
+    run(lockstep, "recover", "skip", invocation, "--data", data)
     with serve(data) as node:
         assert poison_probe(node)["beats"] == 3
         # Start a new timer. If the old timer had not been cancelled, it would crash the node before the new one fires.
         assert send_fault(node, "beat", "none").read() == 0
         node.wait("the new timer fires", lambda: poison_probe(node)["beats"] > 4)
         node.stop()
-    assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 2
+    assert run_json(poison, "verify", "--replay", "--data", data)["traps"] == 2
 
 
 def test_killed_invocation_is_not_blamed(data):
@@ -328,9 +330,11 @@ def test_skipping_an_acknowledged_invocation_needs_a_confirmation(data):
     with serve(data, on_crash="skip") as node:
         assert node.status()["halted"]["invocation"] == invocation
         node.stop()
-    fails(2, ["clients may have seen", "--confirm"], lockstep, "skip", invocation, "--data", data)
-    fails(2, [f"has halted at {invocation}"], lockstep, "skip", invocation + "0", "--data", data, "--confirm")
-    run(lockstep, "skip", invocation, "--data", data, "--confirm")
+    fails(2, ["clients may have seen", "--confirm"], lockstep, "recover", "skip", invocation, "--data", data)
+    fails(
+        2, [f"has halted at {invocation}"], lockstep, "recover", "skip", invocation + "0", "--data", data, "--confirm"
+    )
+    run(lockstep, "recover", "skip", invocation, "--data", data, "--confirm")
     with serve(data) as node:
         assert Redis(node.port("resp")).ask("ADD", 1) == 1
 

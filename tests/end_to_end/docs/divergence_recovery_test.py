@@ -59,7 +59,7 @@ def fill_cache(leader, nodes):
     ask(leader, "Drive")
     ask(leader, "SetToll", cents=9)
     for node in nodes:
-        run(lockstep, "snapshot", "take", "--save-objects", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", "--save-objects", node.addresses["admin"])
 
 
 def check_backup(backup, data, expected, has_break):
@@ -68,7 +68,7 @@ def check_backup(backup, data, expected, has_break):
     backup.wait_for_seq(end_of(lockstep, data)["seq"])
 
     def has_snapshot():
-        return any(each["seq"] >= seq for each in run_json(lockstep, "backup", "status", backup.location)["snapshots"])
+        return any(each["seq"] >= seq for each in run_json(lockstep, "info", backup.location)["snapshots"])
 
     backup.wait("the backup has a snapshot of release 2", has_snapshot)
     backup.stop()
@@ -83,7 +83,7 @@ def check_standalone(data, expected, has_break, location="backup"):
         assert ("last_break" in node.status()) == has_break
         wait_idle_checkpoint(node)
         check_backup(BackupRun(lockstep, [node.addresses["admin"]], location), data, expected + 9, has_break)
-    assert run_json(cards_fixed, "replay", "verify", "--data", data, "--from", "end")["verdict"] == "equal"
+    assert run_json(cards_fixed, "verify", "--replay", "--data", data, "--from", "end")["verdict"] == "equal"
 
 
 def run_standalone(reads_clock):
@@ -102,7 +102,7 @@ def run_standalone(reads_clock):
 
 def wait_hashes_saved(node, data):
     def is_saved():
-        last = run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]
+        last = run_json(lockstep, "cluster", "compare", "--last=1", data)["checkpoints"][0]
         return last["seq"] > journal_records(lockstep, data, "--type", "cards.Drive")[-1]["seq"]
 
     node.wait("the hash log covers the last request", is_saved)
@@ -138,7 +138,7 @@ def test_a_stopped_standalone_node_keeps_its_state(reads_clock):
 def test_a_node_whose_replay_differs_starts_from_the_state_of_its_stop(reads_clock):
     """The node replays its journal because the snapshot in its hard state is damaged."""
     node, told = run_standalone(reads_clock)
-    run(lockstep, "snapshot", "take", node.addresses["admin"])
+    run(lockstep, "cluster", "snapshot", node.addresses["admin"])
     listed = max(glob.glob("data/snap-*.snp"))
     ask(node, "SetToll", cents=9)
     node.stop()
@@ -156,18 +156,18 @@ def test_a_killed_standalone_node(reads_clock, work):
     serve_fails(1, ["own hash log", shlex.join(preview)], cards, "data")
     fails(2, ["executable of its application"], lockstep, *preview[1:])
     fails(4, ["only release 1 can replay"], cards_fixed, *preview[1:])
-    fails(5, ["cluster unfence"], *upgrade)
+    fails(5, ["recover unfence"], *upgrade)
     before = contents("data")
     assert run_json(*preview, status=1)["outcome"] == "unconfirmed" and contents("data") == before
     now = listed_total(confirm(preview, confirmed, "data"))
     assert now != told and len(journal_records(lockstep, "data", "--type", "break")) == 1
     (bundle,) = glob.glob("data/bundle-*")
-    run(cards, "replay", "verify", "--data", bundle, status=1)
+    run(cards, "verify", "--replay", "--data", bundle, status=1)
     run(*upgrade)
     check_standalone("data", now, has_break=True)
     releases = install_releases(cards, work)["node.releases"]
-    assert "the history has a break" in run(cards_fixed, "replay", "verify", "--data", "data", "--releases", releases)
-    assert len(run_json(cards_fixed, "backup", "verify", "backup", "--releases", releases)["breaks"]) == 1
+    assert "the history has a break" in run(cards_fixed, "verify", "--replay", "--data", "data", "--releases", releases)
+    assert len(run_json(cards_fixed, "verify", "backup", "--releases", releases)["breaks"]) == 1
 
 
 @causes
@@ -263,7 +263,7 @@ def test_one_member_reads_another_clock_value(incident):
     status, upgrade, unfence = incident.steps("Some members are fenced")
     fails(1, ["first fix the cause"], *status)
     fails(5, ["has not answered"], *unfence[:4], incident.admins[incident.first_leader])
-    run(*upgrade, "--without", str(down + 1), "--max-pause", "60")
+    run(*upgrade, "--without-members", str(down + 1), "--max-pause", "60")
     run(*unfence)
     cluster.start(down)
     # It gets a snapshot, or else it replays the clock read and is fenced.
@@ -281,14 +281,14 @@ def test_all_members_keep_what_the_leader_answered(incident, reads_clock):
     told = incident.drive(reads_clock, fences=range(3))
     (unfence,) = incident.steps("All members are fenced")
     fails(5, [shlex.join(unfence)], *incident.steps("Some members are fenced")[1])
-    other = run(*unfence, "--from", str(incident.followers[0] + 1), status=1)
+    other = run(*unfence, "--source", str(incident.followers[0] + 1), status=1)
     assert listed_total(other, "told") == told != listed_total(other)
     bundles = [wait_bundle(incident.cluster, i) for i in (incident.first_leader, incident.followers[0])]
     fails(1, ["road.hpp:", ".total", f"A: {told}"], cards, "replay", "bisect", *bundles)
     incident.crash(0, 1, 2)
     if not reads_clock:
         fails(1, ["choose a state"], *unfence)
-        unfence += ["--from", str(incident.first_leader + 1)]
+        unfence += ["--source", str(incident.first_leader + 1)]
     assert f"node {incident.first_leader + 1} has the state that clients saw" in run(*unfence)
     assert total(incident.leader()) == told
     incident.repair(ask(incident.leader(), "Drive", reads_clock=reads_clock))

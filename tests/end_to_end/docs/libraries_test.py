@@ -64,11 +64,11 @@ def test_tools_show_the_fields_of_value_types(scene, work):
     assert state["points"] == [{"x": 1, "y": 2, "z": 3}] * 2
     assert state["trail"] == [{"x": 0, "y": 0}] * 2
     assert state["forces"] == [{"key": {"x": 1, "y": 2}, "value": {"x": 0, "y": -1}}]
-    run(scene, "replay", "verify", "--matrix", "--data", data)
+    run(scene, "verify", "--replay", "--matrix", "--data", data)
 
 
 def test_checked_mode_allows_only_the_declared_call(scene, work):
-    checked = (scene, "replay", "verify", "--checked", "--data")
+    checked = (scene, "verify", "--replay", "--checked", "--data")
     step(scene, f"{work}/data")
     run(*checked, f"{work}/data")
     step(scene, f"{work}/data", reads_clock=True)
@@ -79,7 +79,7 @@ def test_checked_mode_allows_only_the_declared_call(scene, work):
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="lint reads only x86-64 code")
 def test_lint_accepts_only_the_declared_library(scene):
-    report = run_json(scene, "lint", status=1)
+    report = run_json(scene, "dev", "lint", status=1)
 
     def found(section, actor):
         return {

@@ -29,7 +29,7 @@ large = {"genesis.message_bytes": large_bytes}
 def keys():
     """{key: (default, lowest, highest)} for every integer key, as the program reports them."""
     found = {}
-    for section, body in re.findall(r"(?ms)^\[(\w+)\]\n(.*?)(?:\n\n|\Z)", run(echo, "serve", "--dump-config")):
+    for section, body in re.findall(r"(?ms)^\[(\w+)\]\n(.*?)(?:\n\n|\Z)", run(echo, "serve", "--dump-config", "--all")):
         for name, default in re.findall(r"(?m)^(\w+) = (-?\d+)", body):
             key = f"{section}.{name}"
             bounds = re.search(r"from (-?\d+) to (\d+)", validate({key: "text"}).stderr)
@@ -85,7 +85,7 @@ def test_one_setting_allows_large_messages(work):
     with serve(echo, data) as node:  # The message size limit is not configured here, so it must come from the journal.
         assert send(node.port("listen"), large_bytes) == 6
         node.stop()
-    run(echo, "replay", "verify", "--data", data, "--executors", "2")
+    run(echo, "verify", "--replay", "--data", data, "--executors", "2")
 
 
 def test_cluster_replicates_large_messages(new_cluster):
@@ -97,7 +97,7 @@ def test_cluster_replicates_large_messages(new_cluster):
         cluster.start(first)
         cluster.wait_converged()
         cluster.stop()
-        run(echo, "replay", "verify", "--data", cluster.data(first))
+        run(echo, "verify", "--replay", "--data", cluster.data(first))
 
 
 def test_one_setting_allows_large_fan_out(work):

@@ -19,7 +19,7 @@ def run_block(block):
 
 
 def take_snapshot(node):
-    return Path(run(lockstep, "snapshot", "take", node.addresses["admin"]).strip())
+    return Path(run(lockstep, "cluster", "snapshot", node.addresses["admin"]).strip())
 
 
 def has_value(path):

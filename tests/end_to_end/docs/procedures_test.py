@@ -21,12 +21,12 @@ host_value = 664  # The upgraded program adds one extra for this value.
 def stop_at_snapshot(cluster):
     """Stops the members at the same snapshot, with no request after it in any journal."""
     for _ in range(2):
-        for request in [Process(lockstep, "snapshot", "take", admin) for admin in cluster.admins()]:
+        for request in [Process(lockstep, "cluster", "snapshot", admin) for admin in cluster.admins()]:
             request.process.wait()  # The snapshots are checked below.
     cluster.wait_converged()
     cluster.wait_healthy()
     cluster.stop()
-    newest = [run_json(lockstep, "journal", "info", "--quick", cluster.data(i))["snapshots"][0] for i in range(3)]
+    newest = [run_json(lockstep, "info", "--quick", cluster.data(i))["snapshots"][0] for i in range(3)]
     assert len({snapshot["root"] for snapshot in newest}) == 1, newest
     for i in range(3):
         tail = run(lockstep, "journal", "dump", cluster.data(i), f"{newest[i]['seq']}..end", "--json")
@@ -56,15 +56,15 @@ def back_up(cluster, i, backup):
     ):
         before = cluster.status(i)["last_batch"]
         cluster.wait("the journal grows", lambda: cluster.status(i)["last_batch"] > before + 10)
-        run(lockstep, "journal", "cut", cluster.data(i), "--range=-1..end", "-o", backup + "-busy")
+        run(lockstep, "journal", "cut", cluster.data(i), "-1..end", "-o", backup + "-busy")
     cluster.wait_converged()
     cluster.stop(i)
     run("cp", "-a", cluster.data(i), backup)
     cluster.start(i)
     # The new program reproduces the recorded hashes only from the snapshot onwards.
-    run(cluster.program, "replay", "verify", "--data", backup, status=1)
-    run(lockstep, "journal", "cut", backup, "--range=-1..end", "-o", backup + "-cut")
-    run(cluster.program, "replay", "verify", "--data", backup + "-cut")
+    run(cluster.program, "verify", "--replay", "--data", backup, status=1)
+    run(lockstep, "journal", "cut", backup, "-1..end", "-o", backup + "-cut")
+    run(cluster.program, "verify", "--replay", "--data", backup + "-cut")
 
 
 def restore(cluster, backup, node_id, i):
@@ -74,7 +74,7 @@ def restore(cluster, backup, node_id, i):
     cluster.ids[i] = node_id
     cluster.initial_members = {node_id: cluster.peers[i]}
     cluster.overrides[i] = {"cluster.bootstrap": False}
-    run(lockstep, "cluster", "force-reconfigure", "--data", cluster.data(i), "--address", cluster.peers[i])
+    run(lockstep, "recover", "force-reconfigure", "--data", cluster.data(i), "--address", cluster.peers[i])
     cluster.start(i)
     assert cluster.leader() == i
     for new_id, host in zip((4, 5), {0, 1, 2} - {i}):
@@ -103,7 +103,7 @@ def found_beside_a_running_cluster(cluster):
     assert members.keys() == {1}
     cluster.stop(0)
     shutil.move(data, data + "-kept")
-    run(lockstep, "journal", "cut", data + "-kept", "--range=1..end", "-o", data)
+    run(lockstep, "journal", "cut", data + "-kept", "1..end", "-o", data)
     cluster.start(0)
     for _ in range(2):  # Each election is a time without a leader.
         cluster.restart(leader := cluster.leader(among=(1, 2)), cluster.overrides[leader])
@@ -121,7 +121,7 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
     data = cluster.data(0)
     if has_snapshot:
         with serve(poison, data) as node:
-            run(lockstep, "snapshot", "take", node.addresses["admin"])
+            run(lockstep, "cluster", "snapshot", node.addresses["admin"])
             node.stop()
     total, cluster_id = add_standalone(data, 5, "none")
     assert total == 5
@@ -130,7 +130,7 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
             redis = Redis(node.port("resp"))
             assert [redis.ask("ADD", 0) for _ in range(50)] == [5] * 50
             node.stop()
-        run(lockstep, "journal", "cut", data, "--range=1..end", "-o", data + "-cut")
+        run(lockstep, "journal", "cut", data, "1..end", "-o", data + "-cut")
         shutil.rmtree(data)
         shutil.move(data + "-cut", data)
     cluster.initial_members = {1: cluster.peers[0]}
@@ -158,7 +158,7 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
     assert poison_add(cluster, 1) == 6
     cluster.add_voter(1, 2)
     cluster.stop(1)  # One of two voters is no majority.
-    take = (lockstep, "snapshot", "take", cluster.admin(0), "--timeout-ms", "100")  # Also limits each HTTP request.
+    take = (lockstep, "cluster", "snapshot", cluster.admin(0), "--timeout-ms", "100")  # Also limits each HTTP request.
     cluster.wait("the snapshot times out", lambda: "a leader and a majority" in capture(*take, status=5).stderr)
     cluster.start(1)
     cluster.add_voter(2, 3)
@@ -176,7 +176,7 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
     assert poison_add(cluster, 1) == 8
     cluster.stop()
     assert add_standalone(cluster.data(2), 1) == (9, cluster_id)
-    run(poison, "replay", "verify", "--data", cluster.data(2))
+    run(poison, "verify", "--replay", "--data", cluster.data(2))
 
 
 def test_upgrade_back_up_and_restore(work, new_cluster):

@@ -40,14 +40,14 @@ class Terminals:
             os.environ.update(variable.split("=", 1) for variable in variables)
             os.chdir(os.environ["PWD"])
             return ""
-        if " dev " in command:
+        if " dev --nodes" in command:
             self.dev = Process(*command.split(), "--free-ports")
             self.dev.wait("the cluster is ready", lambda: "Ctrl-C" in self.dev.output())
             self.actual = dict(zip(ADDRESS.findall(expected)[:9], ADDRESS.findall(self.dev.output())))
             summary = "".join(self.dev.output().partition("Ctrl-C to stop\n")[:2])
             summary = re.sub(r"(:\d{5})  ", r"\1   ", summary)  # A free port has one more digit than a default one.
             return re.sub(r"(?m)^(\d +)\d+ +", r"\1...      ", summary)  # The padding depends on the process ID.
-        if " backup run " in command:
+        if "lockstep backup " in command:
             Process(*self.localize(command).removesuffix(" &").split())
             wait_until(
                 "the backup holds release 2",

@@ -64,9 +64,9 @@ def test_room_limits_its_clients_and_passes_the_determinism_checks():
         stranger.close()
         dev.process.terminate()
         dev.finish()
-    run(game, "lint")
-    run(game, "replay", "verify", "--checked", "--data", "data/node1")
-    run(game, "replay", "check", "--data", "data/node1")
+    run(game, "dev", "lint")
+    run(game, "verify", "--replay", "--checked", "--data", "data/node1")
+    run(game, "verify", "--invariants", "--data", "data/node1")
 
 
 def test_two_players_play_through_the_death_of_the_leader(work):

@@ -144,4 +144,4 @@ def test_commands(work, arguments):
         assert bench.count("requests per second") >= 4, bench
         node.stop()
     for executors in ("1", "2", "4"):
-        run(kv, "replay", "verify", "--data", data, "--executors", executors)
+        run(kv, "verify", "--replay", "--data", data, "--executors", executors)

@@ -72,7 +72,7 @@ def test_each_transfer_of_a_batch_succeeds_or_fails_alone(ledger):
     assert "NotFound" in str(ledger.ask("GetTransfer", 409, id=wide(3)))
     assert "NotFound" in str(ledger.ask("GetBalance", 409, account=wide(99)))
     ledger.node.stop()
-    run(ledger_example, "replay", "check", "--data", "data")
+    run(ledger_example, "verify", "--invariants", "--data", "data")
 
 
 def test_a_repeated_id_changes_nothing_even_after_a_crash(ledger):
@@ -102,4 +102,4 @@ def test_every_transfer_of_bench_succeeds_and_replays_in_checked_mode():
         load(ledger.node, 3, "--workload", f"batch-{size}")
     assert ledger.ask("GetCounts") == {"accounts": "100000", "transfers": str(3 * 1041)}
     ledger.node.stop()
-    run(ledger_example, "replay", "verify", "--checked", "--data", "data")
+    run(ledger_example, "verify", "--replay", "--checked", "--data", "data")

@@ -119,10 +119,10 @@ def test_serve_import_replay(work, arguments):
 
         incomplete_files(work, listen)
 
-        load = run_json(engine, "bench", "--connect", listen, "--requests", "100000")
+        load = run_json(engine, "bench", "--connect", listen, "--count", "100000")
         assert load["replied"] == 100000 and load["trapped"] == 0, load
         node.stop()
-    run(engine, "replay", "verify", "--data", data, "--matrix")
+    run(engine, "verify", "--replay", "--data", data, "--matrix")
     dump = run(engine, "journal", "dump", data, "--type", "NewOrder", "--limit", "3")
     assert "matching.NewOrder" in dump and "ImmediateOrCancel" not in dump, dump
 
@@ -175,7 +175,7 @@ def test_string_keys_in_clients_and_tools(work):
         assert "matching.Trade" in run(
             engine, "subscribe", "matching.OrderBook/BRK.B", "feed", "--from", "oldest", "--count", "3", *connect
         )
-        run(engine, "snapshot", "take", node.addresses["admin"])
+        run(engine, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
 
     name = 'matching.OrderBook/"BRK.B"'
@@ -186,7 +186,7 @@ def test_string_keys_in_clients_and_tools(work):
         assert "2" in run(engine, "state", "show", path, "--data", str(source)).split()
     assert name in run(engine, "replay", "blame", name + ".volume", "--data", data)
     assert "BTC/USD" in run(engine, "state", "sql", "--data", data, "select actor from OrderBook")
-    run(engine, "replay", "verify", "--data", data)
+    run(engine, "verify", "--replay", "--data", data)
 
 
 def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
@@ -204,7 +204,7 @@ def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
 
     with new_cluster(engine) as cluster:
         nodes, symbols = [cluster.address(i) for i in range(3)], ["AAPL", "BRK.B", "Zürich"]
-        with Process(engine, "backup", "run", "--admin", ",".join(cluster.admins()), "--to", "backup"):
+        with Process(engine, "backup", "backup", "--admin", ",".join(cluster.admins())):
             for symbol in reversed(symbols):
                 run(
                     engine,

@@ -37,7 +37,7 @@ def test_the_totals_equal_those_of_the_yardstick():
         fails(5, ["cannot load message 1", "not empty"], tpcc, "populate", "--connect", address)
         assert totals(address) == YARDSTICK
         node.stop()
-    run(tpcc, "replay", "verify", "--checked", "--data", "data")
+    run(tpcc, "verify", "--replay", "--checked", "--data", "data")
 
     run(tpcc, "state", "export", "--data", "data", "--format", "csv", "--out", "tables")
     with open("tables/Warehouse_lines.csv") as file:
@@ -52,13 +52,16 @@ def test_the_consistency_conditions_hold_after_a_failover(new_cluster):
         leader = cluster.leader()
         run(tpcc, "populate", "--connect", cluster.address(leader))
         loaded = totals(cluster.address(leader))
-        with Process(tpcc, "bench", "--connect", cluster.address(leader), "--requests", "1000000", "--rate", "2000"):
+        with Process(tpcc, "bench", "--connect", cluster.address(leader), "--count", "1000000", "--rate", "2000"):
             cluster.wait("some transactions commit", lambda: totals(cluster.address(leader)) != loaded)
             cluster.kill(leader)
         leader = cluster.leader()
         load(cluster.nodes[leader], 2000)
         cluster.stop_and_verify(max_executors=1)
-        assert run_json(tpcc, "replay", "check", "--every", "200", "--data", cluster.data(leader))["verdict"] == "holds"
+        assert (
+            run_json(tpcc, "verify", "--invariants", "--every", "200", "--data", cluster.data(leader))["verdict"]
+            == "holds"
+        )
 
 
 def test_an_invalid_scale_is_named(monkeypatch):

@@ -37,7 +37,7 @@ class Example:
     "program", [accounts, ledger_example, outbox, regions, tpcc, venue, wallets], ids=lambda path: path.split("/")[-1]
 )
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
-    example, document = Example(program), json.loads(run(program, "openapi"))
+    example, document = Example(program), json.loads(run(program, "manifest", "--openapi"))
 
     def smallest(schema):
         if "$ref" in schema:

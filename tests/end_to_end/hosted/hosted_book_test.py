@@ -140,7 +140,7 @@ def test_example_checks_requests_and_publishes_events():
         fill = {"taker": "3", "maker": "1", "price": "100", "quantity": 2}
         assert [next(feed).body for _ in range(3)] == [fill, {"id": "2"}, {"id": "1"}]
     node.stop()
-    run(venue, "replay", "check", "--data", "data")
+    run(venue, "verify", "--invariants", "--data", "data")
 
 
 def test_example_settles_an_order_that_sweeps_ten_thousand_others():
@@ -170,4 +170,4 @@ def test_example_settles_an_order_that_sweeps_ten_thousand_others():
         node.wait("all fills are settled", lambda: position("taker") == (count, -1_005_000))
         assert [position(f"m{i}") for i in range(2000)] == [(-5, 500), (-5, 505)] * 1000
     node.stop()
-    run(venue, "replay", "verify", "--checked", "--data", "data")
+    run(venue, "verify", "--replay", "--checked", "--data", "data")

@@ -29,7 +29,7 @@ def record(requests, snapshot_after=None):
                 with contextlib.suppress(RequestFailed):
                     client.request("hosted.Book", 1, message, fields)
                 if count == snapshot_after:
-                    run(lockstep, "snapshot", "take", node.addresses["admin"])
+                    run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
 
 
@@ -41,21 +41,21 @@ def record_mixed_flow():
 
 
 def matrix(status, *options):
-    report = run_json(program, "replay", "verify", "--matrix", "--data", "data", *options, status=status)
+    report = run_json(program, "verify", "--replay", "--matrix", "--data", "data", *options, status=status)
     return {each["name"]: each for each in report["variations"]}
 
 
 def explore(runs=20_000, status=1):
     os.environ["HOSTED_ONLY_BOOK"] = "1"
-    return run_json(program, "explore", "--seed", "1", "--runs", str(runs), status=status)
+    return run_json(program, "dev", "explore", "--seed", "1", "--runs", str(runs), status=status)
 
 
 @x86_only
 def test_a_correct_book_passes_every_check():
     record_mixed_flow()
     assert matrix(0)["rebuild"]["verdict"] == "equal"
-    run(program, "replay", "verify", "--checked", "--data", "data")
-    assert run_json(program, "replay", "check", "--data", "data")["verdict"] == "holds"
+    run(program, "verify", "--replay", "--checked", "--data", "data")
+    assert run_json(program, "verify", "--invariants", "--data", "data")["verdict"] == "holds"
     assert "saves of hosted objects" in explore(runs=300, status=0)["variations"]
 
 
@@ -81,7 +81,7 @@ def test_explore_finds_a_bug_inside_the_book_and_blame_locates_it():
     failure = explore()["failure"]
     assert "the best bid has the quantity" in failure["title"] and failure["reproduced"], failure
     assert failure["requests"] <= 5, failure
-    violation = run_json(program, "replay", "check", "--data", failure["data"], status=1)["violation"]
+    violation = run_json(program, "verify", "--invariants", "--data", failure["data"], status=1)["violation"]
     path = f"{violation['actor']}.engine.orders[0].open"
     blamed = run(program, "replay", "blame", path, "--last", "1", "--lines", "--data", failure["data"])
     source = (root / "examples/venue/book.hpp").read_text().splitlines()
@@ -110,7 +110,7 @@ def test_explore_finds_a_save_that_fails():
     os.environ["HOSTED_FAULT"] = "unsavable_pair"
     failure = explore()["failure"]
     assert (failure["kind"], failure["requests"], failure["reproduced"]) == ("failed_save", 2, True), failure
-    found = run_json(program, "replay", "verify", "--checked", "--data", failure["data"], status=1)
+    found = run_json(program, "verify", "--replay", "--checked", "--data", failure["data"], status=1)
     assert "cannot save a pair" in found["hosted_object"]["what"]
 
 
@@ -119,11 +119,11 @@ def test_explore_and_checked_replay_find_a_save_that_loses_data():
     failure = explore()["failure"]
     assert (failure["title"], failure["reproduced"]) == ("a save changes a hosted object", True), failure
     record_mixed_flow()
-    fails(1, ["loses data in a save", "engine.turnover"], program, "replay", "verify", "--checked", "--data", "data")
+    fails(1, ["loses data in a save", "engine.turnover"], program, "verify", "--replay", "--checked", "--data", "data")
 
 
 def test_explore_verifies_the_exact_save_and_the_undo_of_the_example():
-    run(venue, "explore", "--seed", "1", "--runs", "500")
+    run(venue, "dev", "explore", "--seed", "1", "--runs", "500")
 
 
 def test_explore_finds_a_constructor_that_breaks_an_invariant():
@@ -131,7 +131,7 @@ def test_explore_finds_a_constructor_that_breaks_an_invariant():
     failure = explore()["failure"]
     assert (failure["kind"], failure["requests"]) == ("invariant", 1), failure
     assert "kit.save_objects();" in Path(failure["test"]).read_text()
-    fails(1, ["a save of the hosted objects"], program, "replay", "check", "--data", failure["data"])
+    fails(1, ["a save of the hosted objects"], program, "verify", "--invariants", "--data", failure["data"])
 
 
 @x86_only
@@ -165,14 +165,14 @@ def test_a_change_outside_apply_is_found():
     record([add(1), add(2), ("venue.Cancel", {"id": 2})])
     expected = "engine.orders[0].open is 6, but 5 after a rebuild"
     assert expected in matrix(1)["rebuild"]["reason"]
-    fails(1, [expected, "outside apply()"], program, "replay", "verify", "--checked", "--data", "data")
+    fails(1, [expected, "outside apply()"], program, "verify", "--replay", "--checked", "--data", "data")
 
 
 @x86_only
 def test_lint_reaches_each_function_of_the_hosted_class():
-    report = run_json(venue, "lint")
+    report = run_json(venue, "dev", "lint")
     assert report["complete"] and {Path(each["file"]).name for each in report["not_followed"]} <= {"book.hpp"}, report
-    findings = run_json(program, "lint", status=1)["findings"]
+    findings = run_json(program, "dev", "lint", status=1)["findings"]
     callers = {each["subject"]: each["handlers"] for each in findings}
     assert callers["getuid"] == ["hosted.Book constructor of engine"]
     assert callers["getgid"] == ["hosted.Book save() of engine"]
@@ -189,7 +189,7 @@ def bisect(new_cluster, fault, requests, saves=False):
         send_request(leader, "hosted.Book/1", message, fields)
     if saves:
         wait_idle_checkpoint(leader)
-        run(lockstep, "snapshot", "take", "--save-objects", leader.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", "--save-objects", leader.addresses["admin"])
     bundles = [wait_bundle(cluster, i) for i in (0, 2)]
     cluster.end()
     seqs = [each["seq"] for each in journal_records(lockstep, bundles[0], "--type", "venue.Add")]

@@ -61,8 +61,8 @@ def test_a_rebuild_is_counted_and_has_no_time_limit():
             undo_a_change(node)
             assert ask(node, "SumSizes", key, other=1) == 10
         undo_a_change(node)
-        for ban in re.findall(r"lockstep unban ([\d.]+)", json.dumps(node.status())):
-            run(lockstep, "unban", ban, "--admin", node.addresses["admin"])
+        for ban in re.findall(r"lockstep recover unban ([\d.]+)", json.dumps(node.status())):
+            run(lockstep, "recover", "unban", ban, "--admin", node.addresses["admin"])
         assert ask(node, "Grow", kib=1) == 6
         assert counter(node, "rebuilds") == 5 and counter(node, "loads") == 0
         node.stop()
@@ -114,7 +114,7 @@ def test_a_crash_in_a_rebuild_skips_no_handler():
         node.wait_log("Only an operator can skip it")
         node.stop()
     del os.environ["HOSTED_FAULT"]
-    run(program, "cluster", "unfence", "--data", "data")
+    run(program, "recover", "unfence", "--data", "data")
     with serve(program, "data") as node:
         assert ask(node, "GetSize") == 7
 
@@ -125,17 +125,17 @@ def test_a_standalone_node_stops_until_a_break_is_confirmed(user):
     with serve(program, "data") as node:
         ask(node, "Grow", kib=5)
         if user == "startup":
-            run(lockstep, "snapshot", "take", node.addresses["admin"])
+            run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         else:
             undo_a_change(node)
             with Process(*command(node, user)) as client:
                 node.finish(1)
                 assert "kib" not in client.output()
             assert difference("data") in node.log_text()
-    serve_fails(1, [difference("data"), "cluster unfence"], program, "data")
+    serve_fails(1, [difference("data"), "recover unfence"], program, "data")
     if user == "Grow":
-        fails(1, [difference("data")], program, "replay", "verify", "--data", "data")
-    unfence = [program, "cluster", "unfence", "--data", "data"]
+        fails(1, [difference("data")], program, "verify", "--replay", "--data", "data")
+    unfence = [program, "recover", "unfence", "--data", "data"]
     fails(1, [f"seq {first_seq('data')} hosted.Cache/1"], *unfence)
     run(*unfence, "--confirm")
     with serve(program, "data") as node:
@@ -172,7 +172,7 @@ def wait_fenced(cluster, *hosts):
 def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     follower = (cluster.leader() + 1) % 3
     cluster.wait_converged()
-    run(lockstep, "snapshot", "take", cluster.nodes[follower].addresses["admin"])
+    run(lockstep, "cluster", "snapshot", cluster.nodes[follower].addresses["admin"])
     cluster.kill(follower)
     cluster.start(follower)
     wait_fenced(cluster, follower)
@@ -184,7 +184,7 @@ def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
     marker.write_text(original)
     assert ask(leader(cluster), "Grow", kib=1) == 6
-    assert "has the state that clients saw" in run(lockstep, "cluster", "unfence", "--admin", *cluster.admins())
+    assert "has the state that clients saw" in run(lockstep, "recover", "unfence", "--admin", *cluster.admins())
     assert ask(leader(cluster), "Grow", kib=1) == 7
 
 
@@ -203,7 +203,7 @@ def test_all_members_differ_after_a_refusal(cluster):
     with Process(*command(leader(cluster), "Grow", kib=0)) as client:
         wait_fenced(cluster, 0, 1, 2)
         assert "kib" not in client.output()
-    unfence = [lockstep, "cluster", "unfence", "--admin", *cluster.admins()]
+    unfence = [lockstep, "recover", "unfence", "--admin", *cluster.admins()]
     assert run_json(*unfence, status=1)["outcome"] == "unconfirmed"
     run(*unfence, "--confirm")
     assert ask(leader(cluster), "GetSize") == 1005

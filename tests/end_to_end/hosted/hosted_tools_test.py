@@ -48,7 +48,7 @@ def changes_of(invocation):
 
 
 def snapshot(node):
-    run(lockstep, "snapshot", "take", node.addresses["admin"])
+    run(lockstep, "cluster", "snapshot", node.addresses["admin"])
 
 
 @pytest.fixture(scope="module")
@@ -162,7 +162,7 @@ def test_blame_lists_a_save_after_the_last_handler(monkeypatch):
     node = start()
     for id in 1, 2:
         add(node, id, 100, sell=id == 2)
-    run(lockstep, "snapshot", "take", "--save-objects", node.addresses["admin"])
+    run(lockstep, "cluster", "snapshot", "--save-objects", node.addresses["admin"])
     node.stop()
     text = run(program, "replay", "blame", engine + ".turnover.volume", "--data", "data")
     assert "engine.turnover.volume: 5 -> 0 (changed by a save)" in text

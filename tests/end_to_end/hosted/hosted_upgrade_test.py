@@ -62,7 +62,7 @@ def orders(node, key=1):
 
 
 def snapshot(node, *options):
-    return run_json(lockstep, "snapshot", "take", node.addresses["admin"], *options)["file"]
+    return run_json(lockstep, "cluster", "snapshot", node.addresses["admin"], *options)["file"]
 
 
 def upgrade_command(node, release):
@@ -77,7 +77,7 @@ def test_stopped_upgrade_after_a_crash_and_its_rollback():
     node.kill()
     fails(4, ["3 unsaved changes", "start and stop the old release"], second, "upgrade", "--data", "data")
     start().stop()
-    run(first, "replay", "verify", "--matrix", "--data", "data")
+    run(first, "verify", "--replay", "--matrix", "--data", "data")
     run(second, "upgrade", "--data", "data")
     node = start(second)
     assert [orders(node, key) for key in range(1, 9)] == [["2"]] * 8
@@ -107,7 +107,7 @@ def test_check_needs_a_saved_snapshot_and_compact_saves():
         fails(4, [unsaved, "--save-objects"], second, "upgrade", "--check", snapshot(node))
         run(second, "upgrade", "--check", snapshot(node, "--save-objects"))
         trade(node, 2)
-        run(lockstep, "compact", "hosted.Book/2", "--admin", node.addresses["admin"])
+        run(lockstep, "cluster", "compact", "hosted.Book/2", "--admin", node.addresses["admin"])
         run(second, "upgrade", "--check", snapshot(node))
 
 
@@ -125,7 +125,7 @@ def test_a_failed_save_cancels_a_live_upgrade(monkeypatch):
         run(*upgrade_command(node, 1))
         assert orders(node, 3) == ["1"]
         node.stop()
-    run(first, "replay", "verify", "--data", "data", "--releases", "releases")
+    run(first, "verify", "--replay", "--data", "data", "--releases", "releases")
 
 
 def test_an_upgrade_predicts_and_reports_its_saves_and_constructions(monkeypatch):
@@ -164,7 +164,7 @@ def test_one_skip_covers_all_saves_that_crash(monkeypatch):
         trade(node, 4)
         assert [orders(node, key) for key in (1, 4)] == [["2"], ["2"]]
         snapshot(node)
-    run(first, "replay", "verify", "--data", "data")
+    run(first, "verify", "--replay", "--data", "data")
 
 
 def test_a_new_build_must_repeat_the_unsaved_changes(monkeypatch):

@@ -28,7 +28,7 @@ class HttpCluster(Cluster):
 
     def take_snapshots(self):
         for admin in self.admins():
-            run(lockstep, "snapshot", "take", admin)
+            run(lockstep, "cluster", "snapshot", admin)
 
     def kill_and_restart_all(self):
         hosts = self.running()
@@ -79,7 +79,7 @@ def run_life_cycle(work, releases, exercise):
         cluster.kill_and_restart_leader()
         check(cluster, 2)
         cluster.stop_with_equal_hashes()
-    run(second, "replay", "verify", "--data", cluster.data(0), "--releases", installed)
+    run(second, "verify", "--replay", "--data", cluster.data(0), "--releases", installed)
 
     os.mkdir(f"{work}/restored")
     with HttpCluster(second, f"{work}/restored", settings, tool=lockstep, start=False) as restored:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`backup run` survives kills, failovers and a failing target, and `backup verify` finds damage. A remote is rclone's
+"""`backup` survives kills, failovers and a failing target, and `verify` finds damage. A remote is rclone's
 WebDAV server on loopback."""
 
 import contextlib
@@ -59,7 +59,7 @@ def start_backup(node, location, *options, **more):
 
 
 def snapshot(node):
-    run(lockstep, "snapshot", "take", node.addresses["admin"])
+    run(lockstep, "cluster", "snapshot", node.addresses["admin"])
 
 
 def objects(kind):
@@ -78,7 +78,7 @@ def check_restores_all(backup, data):
     """Requires that the backup gets all of the idle node in `data`, and restores its state."""
     backup.wait_for_seq(end_of(lockstep, data)["seq"])
     backup.stop()
-    assert run_json(bank, "backup", "verify", backup.location)["verdict"] == "equal"
+    assert run_json(bank, "verify", backup.location)["verdict"] == "equal"
     end = run_json(bank, "restore", backup.location, "--data", "restored")["end"]
     assert exported("restored", "end") == exported(data, end["time"]) != ""
 
@@ -112,7 +112,7 @@ def test_kill_at_each_step_of_a_directory(call):
         for count in 1, 2:
             calls = "/^" + call
             traced = ["-f", "-o", os.devnull, "-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={count}"]
-            backup_run = lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "store/bank"
+            backup_run = lockstep, "backup", "store/bank", "--admin", node.addresses["admin"]
             doomed = Process("strace", *traced, *backup_run, "--keep-days", "1e-9")
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             if "PTRACE" in doomed.log_text():
@@ -262,7 +262,7 @@ def test_full_target_loses_nothing(is_remote):
         fill(f"{mount}/filler")
         load(node, 20_000)
         backup.wait_log("cannot store batches")
-        assert run_json(lockstep, "backup", "status", backup.location)["damaged"] == []
+        assert run_json(lockstep, "info", backup.location)["damaged"] == []
         os.unlink(f"{mount}/filler")
         check_restores_all(backup, "data")
 
@@ -286,7 +286,7 @@ def test_node_keeps_batches_up_to_its_limit(keep_bytes):
             node.wait("the journal is pruned", lambda: not os.path.exists("data/seg-0000000000000002.jnl"))
         backup = start_backup(node, "store/bank")
         check_restores_all(backup, "data")
-    status = run_json(lockstep, "backup", "status", "store/bank")
+    status = run_json(lockstep, "info", "store/bank")
     assert len(status["gaps"]) == len(status["ranges"]) - 1 == backup.log_text().count("has a gap") == (keep_bytes == 1)
     run(bank, "restore", "store/bank", "--before", "500", "--data", "early")
     if keep_bytes == 1:
@@ -339,7 +339,7 @@ def record_three_parts(location):
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_damage_is_named_and_never_restored(location):
     _, middle, last = record_three_parts(location)
-    end = run_json(lockstep, "backup", "status", location)["end"]
+    end = run_json(lockstep, "info", location)["end"]
     expected = exported("data", end["time"])
 
     def flip(path, data):
@@ -365,7 +365,6 @@ def test_damage_is_named_and_never_restored(location):
             3,
             [path.name[: 16 if harm is remove else None], phrase, "restores   the start of the journal to"],
             bank,
-            "backup",
             "verify",
             location,
         )
@@ -402,7 +401,7 @@ def test_debugging_commands_fetch_only_what_they_need(location):
         ["replay", "blame", "bank.Branch/3", "--from", str(int(seq) - 99), "--to", seq],
         ["state", "export", "--requests", "--from", str(int(seq) - 99), "--to", seq],
     )
-    assert run_json(bank, "replay", "verify", "--data", location)["data"] == location
+    assert run_json(bank, "verify", "--replay", "--data", location)["data"] == location
     run(bank, "journal", "cut", location, "100..200", "-o", "slice")
     for unneeded in first, objects("snapshot")[0]:
         Path(unneeded).write_bytes(bytes(os.path.getsize(unneeded)))
@@ -418,18 +417,18 @@ def test_debugging_commands_fetch_only_what_they_need(location):
     at_snapshot = str(last_seq(objects("snapshot")[-1]))
     assert run(lockstep, "state", "export", "--data", location, "--at", at_snapshot) == exported("data", at_snapshot)
     fails(5, ["can restore the start of the journal to"], bank, "state", "show", "--data", location, "--at", "99999999")
-    fails(2, ["backup status"], lockstep, "journal", "info", location)
+    fails(2, ["info"], lockstep, "info", location)
 
 
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_retention_keeps_a_snapshot_and_the_later_logs():
     record_three_parts("store/bank")
-    before = run_json(lockstep, "backup", "status", "store/bank")
+    before = run_json(lockstep, "info", "store/bank")
     with serve(bank, "data") as node:
         backup = start_backup(node, "store/bank", "--keep-days", "1e-9")
         backup.wait_log("removed")
         check_restores_all(backup, "data")
-    (only,) = run_json(lockstep, "backup", "status", "store/bank")["ranges"]
+    (only,) = run_json(lockstep, "info", "store/bank")["ranges"]
     assert only["first"]["batch"] >= before["snapshots"][-1]["batch"]
 
 
@@ -440,7 +439,7 @@ def test_backup_token_only_reads():
     with serve(bank, "data", settings={"backup.token_file": os.path.abspath("backup.token")}) as node:
         load(node, 1000)
         start_backup(node, "store/bank", "--token-file", "wrong.token").finish(2)
-        fails(2, ["rejected"], lockstep, "snapshot", "take", node.addresses["admin"], "--token-file", "backup.token")
+        fails(2, ["rejected"], lockstep, "cluster", "snapshot", node.addresses["admin"], "--token-file", "backup.token")
         for path in "/backup", "/backup/log?from=1":
             with pytest.raises(urllib.error.HTTPError, match="401"):
                 urllib.request.build_opener(urllib.request.ProxyHandler({})).open(

@@ -45,7 +45,7 @@ def written(work, ending):
         redis = Redis(node.port("resp"))
         assert [redis.ask("ADD", host_value) for _ in range(3)][-1] == total
         if ending == "snapshot":
-            run(poison, "snapshot", "take", node.addresses["admin"])
+            run(poison, "cluster", "snapshot", node.addresses["admin"])
         if ending == "crashed":
             redis.send(Redis.encode("ADD", crash_value))
             node.finish(status=-signal.SIGSEGV)
@@ -118,7 +118,7 @@ def test_after_a_kill_without_hashes(work, old_build, new_build, rebuilt, change
     drop_hashes(data)
     fails_to_start(changed, data, 4, f"--trust-build {new_build}")
     fails_to_start(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
-    run(poison, "journal", "cut", data, "--range=1..end", "-o", data + "-backup")
+    run(poison, "journal", "cut", data, "1..end", "-o", data + "-backup")
     fails_to_start(changed, data + "-backup", 4, "cannot verify this build")
     assert served_total(rebuilt, data + "-backup", "--trust-build", new_build) == total
     assert served_total(poison, data) == total
@@ -137,11 +137,11 @@ def test_hot_fix_after_a_halt(work, changed, fixed):
 
 def test_backup_and_verify_after_a_change(work, old_build, changed):
     data = written(work, "snapshot")
-    run(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
-    run(changed, "replay", "verify", "--data", data + "-backup")
+    run(poison, "journal", "cut", data, "-1..end", "-o", data + "-backup")
+    run(changed, "verify", "--replay", "--data", data + "-backup")
     assert served_total(changed, data + "-backup") == total
 
-    verify = (changed, "replay", "verify", "--data", data)
+    verify = (changed, "verify", "--replay", "--data", data)
     fails(1, [f"another build ({old_build}) last ran this journal"], *verify)
     with serve(changed, data, *with_resp) as node:
         assert Redis(node.port("resp")).ask("ADD", host_value) == total + host_value + 1
@@ -156,12 +156,12 @@ def test_backup_with_a_periodic_timer(work, rebuilt):
     data = tempfile.mkdtemp(dir=work)
     with serve(poison, data, *with_resp, settings={"snapshots.on_shutdown": False}) as node:
         Redis(node.port("resp")).ask("FAULT", "beat", "none")
-        run(poison, "snapshot", "take", node.addresses["admin"])
+        run(poison, "cluster", "snapshot", node.addresses["admin"])
         beats = poison_probe(node)["beats"]
         node.wait("the timer fires after the snapshot", lambda: poison_probe(node)["beats"] > beats)
         node.stop()
-    batches = run_json(poison, "replay", "verify", "--data", data)["batches"]
-    backup = run_json(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
+    batches = run_json(poison, "verify", "--replay", "--data", data)["batches"]
+    backup = run_json(poison, "journal", "cut", data, "-1..end", "-o", data + "-backup")
     assert backup["snapshot"] < backup["last_batch"] == batches
     time.sleep(0.02)  # Wait one period of the timer, so that it is overdue at startup.
     with serve(rebuilt, data + "-backup") as node:
@@ -174,7 +174,7 @@ def test_changed_message(work, changed, renamed):
     before = contents(data)
     difference = "type poison.Add: field value was removed"
     fails_to_start(renamed, data, 4, difference)
-    fails(4, [difference], renamed, "replay", "verify", "--data", data)
+    fails(4, [difference], renamed, "verify", "--replay", "--data", data)
     assert contents(data) == before
 
     (snapshot,) = glob.glob(data + "/*.snp")
@@ -182,7 +182,7 @@ def test_changed_message(work, changed, renamed):
         assert run_json(renamed, "manifest", path) == run_json(poison, "manifest")
         assert difference in run_json(renamed, "manifest", "--diff", path, status=4)["changes"]
         run(changed, "manifest", "--diff", path)
-    run(poison, "snapshot", "restore", snapshot, "--data", data + "-restored")
+    run(poison, "restore", snapshot, "--data", data + "-restored")
     fails_to_start(renamed, data + "-restored", 4, difference)
     flip_bit(snapshot, os.path.getsize(snapshot) - 2 * 4096)
     fails(3, ["the manifest is corrupt"], poison, "manifest", snapshot)

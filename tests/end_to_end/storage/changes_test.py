@@ -153,7 +153,7 @@ def test_five_live_releases(work):
 
     for i in range(3):
         verified = run_json(
-            programs[6], "replay", "verify", "--data", cluster.data(i), *installed, f"--executors={i + 1}"
+            programs[6], "verify", "--replay", "--data", cluster.data(i), *installed, f"--executors={i + 1}"
         )
         assert verified["verdict"] == "equal" and len(verified["releases"]) == 6, verified
     run(programs[6], "restore", "backup", "--data", "restored", *installed)
@@ -210,7 +210,7 @@ def test_a_failed_timer_is_reported_traced_and_retried():
         deposit(program, node, "shop.Wallet/2", 1)
         timer = stuck_id(node)
         fails(5, [f"timer {timer} is stuck", "1 stuck timer"], lockstep, "cluster", "status", "--strict", *admin)
-        fails(2, ["is not a call"], lockstep, "resolve", timer, "--abandon", *admin)
+        fails(2, ["is not a call"], lockstep, "recover", "resolve", timer, "--abandon", *admin)
 
         command = re.search("the audit is jammed; to see it, run: (.*)", node.wait_log("to see it")).group(1)
         (jam,) = journal_records(lockstep, "data", "--type", "Deposit", "--limit", "1")
@@ -221,7 +221,7 @@ def test_a_failed_timer_is_reported_traced_and_retried():
         run(*deposit_command(program, node, "shop.Wallet/1", 0))
         node.wait("the timer succeeds", lambda: not node.status()["alerts"])
         node.stop()
-    assert run_json(program, "replay", "verify", "--data", "data")["verdict"] == "equal"
+    assert run_json(program, "verify", "--replay", "--data", "data")["verdict"] == "equal"
 
 
 def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
@@ -256,6 +256,6 @@ def test_a_failed_upgraded_is_reported_and_retried():
         node.stop()
 
     with serve(second, "data") as node:
-        capture(lockstep, "resolve", stuck_id(node), "--retry", "--admin", node.addresses["admin"])
+        capture(lockstep, "recover", "resolve", stuck_id(node), "--retry", "--admin", node.addresses["admin"])
         node.wait("upgraded() succeeds", lambda: not node.status()["alerts"])
         assert deposit(first, node, "shop.Wallet/1", 1) == {"cents": 8, "points": 2}

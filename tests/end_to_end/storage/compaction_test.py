@@ -28,10 +28,10 @@ def test_deleted_keys_leave_the_snapshot_and_the_history_still_replays():
         for keys in groups:
             redis.ask("INCR", "counter")
             assert redis.ask("DEL", *keys) == len(keys)
-        assert os.path.getsize(run(lockstep, "snapshot", "take", node.addresses["admin"]).strip()) < 200_000
+        assert os.path.getsize(run(lockstep, "cluster", "snapshot", node.addresses["admin"]).strip()) < 200_000
         assert 2 <= node.metrics()[COMPACTIONS] <= 5
         node.stop()
-    run(kv, "replay", "verify", "--checked", "--data", "data")
+    run(kv, "verify", "--replay", "--checked", "--data", "data")
     blamed = run_json(kv, "replay", "blame", "kv.Database/0.entries[counter].value", "--data", "data")["invocations"]
     assert [len(each["changes"]) for each in blamed] == [1] * len(groups)
     counts = journal_records(kv, "data", "--type", "IncrBy")
@@ -47,10 +47,18 @@ def test_an_operator_compacts_an_actor_on_all_members(new_cluster):
         fill(redis, range(1000))
         assert redis.ask("DEL", *range(500)) == 500
         cluster.kill((leader + 1) % 3)
-        result = run_json(lockstep, "compact", "kv.Database/0", *admins)
+        result = run_json(lockstep, "cluster", "compact", "kv.Database/0", *admins)
         assert result["bytes_after"] < 0.6 * result["bytes_before"]
-        fails(2, ["cannot compact kv.Database/1", "does not exist"], lockstep, "compact", "kv.Database/1", *admins)
-        fails(2, ["name only its actor"], lockstep, "compact", "kv.Database/0.entries", *admins)
+        fails(
+            2,
+            ["cannot compact kv.Database/1", "does not exist"],
+            lockstep,
+            "cluster",
+            "compact",
+            "kv.Database/1",
+            *admins,
+        )
+        fails(2, ["name only its actor"], lockstep, "cluster", "compact", "kv.Database/0.entries", *admins)
         cluster.start((leader + 1) % 3)
         cluster.wait_healthy()
         cluster.wait_converged()
@@ -66,7 +74,7 @@ def test_postponed_compactions_finish_on_an_idle_node_and_replay():
             redis.ask("SELECT", database)
             fill(redis, range(500))
             assert redis.ask("SET", "large", "x" * 500_000) == "OK"
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         redis.send(
             b"".join(Redis.encode("SELECT", each) + Redis.encode("SET", "large", "y" * 20) for each in databases)
         )
@@ -80,7 +88,7 @@ def test_postponed_compactions_finish_on_an_idle_node_and_replay():
     with serve(kv, "data") as node:
         assert node.metrics()[USED] == used
         node.stop()
-    run(kv, "replay", "verify", "--checked", "--data", "data")
+    run(kv, "verify", "--replay", "--checked", "--data", "data")
     blamed = run_json(kv, "replay", "blame", "kv.Database/0.entries[large].value", "--data", "data")["invocations"]
     assert [len(each["changes"]) for each in blamed] == [1] * 3
 
@@ -90,13 +98,13 @@ def test_a_standalone_node_aborts_instead_of_compacting_corrupt_memory():
     with serve(cards, "data") as node:
         send_request(node, actor, "cards.Fault", {"name": "fill"})
         run(*node.client_command("query", actor, "cards.FlipBit", '{"index": 1001}'))
-        with Process(lockstep, "compact", actor, "--admin", node.addresses["admin"]):
+        with Process(lockstep, "cluster", "compact", actor, "--admin", node.addresses["admin"]):
             node.finish(status=-SIGABRT)
         assert f"cannot compact {actor}: its memory changed" in node.log_text()
     with serve(cards, "data") as node:
-        run(lockstep, "compact", actor, "--admin", node.addresses["admin"])
+        run(lockstep, "cluster", "compact", actor, "--admin", node.addresses["admin"])
         node.stop()
-    run(cards, "replay", "verify", "--data", "data")
+    run(cards, "verify", "--replay", "--data", "data")
 
 
 def test_a_request_is_rejected_if_the_copy_does_not_fit_in_memory():
@@ -104,7 +112,7 @@ def test_a_request_is_rejected_if_the_copy_does_not_fit_in_memory():
         redis, pid = Redis(node.port("resp")), node.process.pid
         for key in range(64):
             assert redis.ask("SET", key, "x" * 500_000) == "OK"
-        compact = lockstep, "compact", "kv.Database/0", "--admin", node.addresses["admin"]
+        compact = lockstep, "cluster", "compact", "kv.Database/0", "--admin", node.addresses["admin"]
         run(*compact)
         mapped_bytes = int(Path(f"/proc/{pid}/statm").read_text().split()[0]) * resource.getpagesize()
         limits = resource.prlimit(pid, resource.RLIMIT_AS)

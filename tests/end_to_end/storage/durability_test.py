@@ -68,7 +68,7 @@ def test_an_operator_resumes_without_all_members(new_cluster):
     for i in range(3):
         cluster.kill(i)
     reboot(cluster, leader)
-    run(lockstep, "cluster", "force-reconfigure", "--data", cluster.data(leader))
+    run(lockstep, "recover", "force-reconfigure", "--data", cluster.data(leader))
     cluster.start(leader)
     check_leader(cluster, acknowledged)
 
@@ -93,4 +93,4 @@ def test_none_keeps_acknowledged_writes_when_a_handler_crashes(work):
     with serve(poison, data, *with_resp, "--durability", "none", env={"POISON_FIXED": "1"}) as node:
         assert Redis(node.port("resp")).ask("ADD", 0) == 200
         node.stop()
-    run_json(lockstep, "journal", "verify", data)
+    run_json(lockstep, "verify", "--files", data)

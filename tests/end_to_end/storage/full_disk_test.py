@@ -135,7 +135,7 @@ def test_node_pauses_and_resumes():
             os.unlink(filler)
             node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
             node.stop()
-        run(poison, "replay", "verify", "--data", data, "--executors", "2")
+        run(poison, "verify", "--replay", "--data", data, "--executors", "2")
 
 
 def write_100_mib(node, before, byte, when_stalled):
@@ -153,7 +153,7 @@ def write_100_mib(node, before, byte, when_stalled):
 
 def take_snapshot_if_full(node):
     if node.status()["disk_full"]:
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
 
 
 def test_state_outgrows_the_disk():
@@ -187,4 +187,4 @@ def test_journal_outgrows_the_disk(own_settings, when_stalled, byte):
             with serve(kv, mount, *with_resp, settings=own_settings) as node:
                 write_100_mib(node, writes, byte, when_stalled)
                 node.stop() if writes else node.kill()
-        run(kv, "replay", "verify", "--data", mount)
+        run(kv, "verify", "--replay", "--data", mount)

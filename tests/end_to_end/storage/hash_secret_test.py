@@ -63,19 +63,19 @@ def test_each_journal_has_its_own_secret_and_a_restore_keeps_it(work):
     for name in "ab":
         with serve(kv, f"{work}/{name}", *with_resp, settings={"genesis.seed": 7}) as node:
             assert Redis(node.port("resp")).ask("SET", "key", name) == "OK"
-            run(lockstep, "snapshot", "take", node.addresses["admin"])
+            run(lockstep, "cluster", "snapshot", node.addresses["admin"])
             shown = node.get("/status") + node.get("/hash")
             node.stop()
             shown += node.log_text()
     data, secret = f"{work}/b", secret_of(f"{work}/b")
     assert secret not in (secret_of(f"{work}/a"), bytes(16), bytes(range(16)))
-    assert_hidden(secret, shown + run(lockstep, "journal", "dump", data) + run(lockstep, "journal", "info", data))
+    assert_hidden(secret, shown + run(lockstep, "journal", "dump", data) + run(lockstep, "info", data))
 
-    run(lockstep, "snapshot", "restore", max(glob.glob(f"{data}/*.snp")), "--data", f"{work}/restored")
+    run(lockstep, "restore", max(glob.glob(f"{data}/*.snp")), "--data", f"{work}/restored")
     with serve(kv, f"{work}/restored", *with_resp) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("GET", "key") == b"b" and redis.ask("SET", "other", "c") == "OK"
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
     with open(max(glob.glob(f"{work}/restored/*.snp")), "rb") as snapshot:
         assert secret_in(snapshot.read(4096)[168:]) == secret

@@ -32,5 +32,5 @@ def test_acknowledged_writes_survive(work, rounds):
         check(node.port("resp"), acknowledged)
         node.stop()
     assert glob.glob(data + "/snap-*.snp"), "recovery removed all snapshots"
-    run(kv, "replay", "verify", "--data", data, "--executors", "2")
+    run(kv, "verify", "--replay", "--data", data, "--executors", "2")
     print(sum(acknowledged.values()), "acknowledged writes survived", rounds, "kills")

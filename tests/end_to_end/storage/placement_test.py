@@ -69,7 +69,7 @@ def test_restart_balances_equally_busy_actors(work, idle_checkpoints, end):
         if end == "stop without loads":  # As in the data of version 0.4.0.
             with open(data + "/crashmarkers", "r+b") as file:
                 file.truncate(loads_offset)
-    run(echo, "replay", "verify", "--data", data, "--executors", "3")
+    run(echo, "verify", "--replay", "--data", data, "--executors", "3")
 
 
 def test_load_includes_actor_messages_and_timers(work):

@@ -70,7 +70,7 @@ def test_acknowledged_writes_survive(work, rounds):
         with serve(kv, data, *with_resp) as node:
             check(node.port("resp"), acknowledged)
             node.stop()
-        run(kv, "replay", "verify", "--data", data, "--executors", "2")
+        run(kv, "verify", "--replay", "--data", data, "--executors", "2")
     finally:
         disk.unmount()
     print(sum(acknowledged.values()), "acknowledged writes survived", rounds, "power cuts")

@@ -74,7 +74,7 @@ def history(module_work):
     )
     assert served_balance(second, history, deposit=True) == 200
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
-    run(third, "replay", "verify", "--data", history, *installed)
+    run(third, "verify", "--replay", "--data", history, *installed)
     assert served_balance(first, history, *installed, deposit=True) == 300
     return history
 
@@ -86,18 +86,18 @@ def test_repeated_upgrade_changes_nothing(history):
 
 def test_verify_across_releases(work, history):
     for data in (history, copy_of_history(work, history, with_snapshots=False)):
-        result = run_json(third, "replay", "verify", "--data", data, *installed, "--jobs", "2")
+        result = run_json(third, "verify", "--replay", "--data", data, *installed, "--jobs", "2")
         assert (result["verdict"], result["handlers"], result["from_batch"]) == ("equal", 3, 0), result
         assert [each["migration_verified"] for each in result["releases"]] == [False, True, True]
-    assert len(run_json(third, "replay", "verify", "--data", data, status=5)["not_run"]) == 3
+    assert len(run_json(third, "verify", "--replay", "--data", data, status=5)["not_run"]) == 3
     to_second, to_third = (record["seq"] for record in records(history, "activate"))
-    result = run_json(third, "replay", "verify", "--data", history, status=5)
+    result = run_json(third, "verify", "--replay", "--data", history, status=5)
     assert (result["verdict"], result["equal_up_to_batch"], result["handlers"]) == ("incomplete", 0, 1), result
     assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [
         (1, to_second - 1),
         (to_second, to_third - 1),
     ]
-    run(third, "replay", "verify", "--data", history, "--from", str(to_third))
+    run(third, "verify", "--replay", "--data", history, "--from", str(to_third))
 
 
 def test_trace_and_blame_across_releases(work, history):
@@ -165,19 +165,19 @@ def test_other_commands(work, history):
     run(third, "manifest", "--diff", history)
     copy = copy_of_history(work, history)
     for command in (
-        ("journal", "verify"),
-        ("journal", "repair"),
-        ("hash", "compare", history),
+        ("verify", "--files"),
+        ("recover", "journal"),
+        ("cluster", "compare", history),
         ("state", "diff", history),
         ("replay", "bisect", history),
     ):
         run(third, *command, copy)
-    run(lockstep, "journal", "cut", history, "--range=1..end", "-o", work + "/whole")
-    run(third, "replay", "verify", "--data", work + "/whole", *installed)
-    run(lockstep, "journal", "cut", history, "--range=-1..end", "-o", work + "/backup")
-    run(third, "replay", "verify", "--data", work + "/backup")
+    run(lockstep, "journal", "cut", history, "1..end", "-o", work + "/whole")
+    run(third, "verify", "--replay", "--data", work + "/whole", *installed)
+    run(lockstep, "journal", "cut", history, "-1..end", "-o", work + "/backup")
+    run(third, "verify", "--replay", "--data", work + "/backup")
     assert served_balance(third, work + "/backup") == 300
-    run(lockstep, "snapshot", "restore", snapshots(history)[-2], "--data", work + "/restored")
+    run(lockstep, "restore", snapshots(history)[-2], "--data", work + "/restored")
     assert served_balance(third, work + "/restored") == 200
 
 
@@ -203,7 +203,7 @@ def test_activation_snapshots_are_kept(work, history):
     data = copy_of_history(work, history)
     with serve(third, data, settings={"snapshots.history_bytes": 0}) as node:
         for _ in range(2):
-            run(third, "snapshot", "take", node.addresses["admin"])
+            run(third, "cluster", "snapshot", node.addresses["admin"])
     assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [
         record["batch"] for record in records(history, "activate")
     ]
@@ -219,7 +219,7 @@ def test_same_manifest(work, history):
     assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5
     assert served_balance(third, data, settings=raised) == 300
     assert [
-        gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]
+        gap["release"] for gap in run_json(third, "verify", "--replay", "--data", data, *installed, status=5)["not_run"]
     ] == [4]
 
 

@@ -24,7 +24,7 @@ def write(node, megabytes, keys=1000):
 
 
 def take_snapshot(node):
-    return run_json(lockstep, "snapshot", "take", node.addresses["admin"])
+    return run_json(lockstep, "cluster", "snapshot", node.addresses["admin"])
 
 
 def written_bytes(path):
@@ -37,7 +37,7 @@ def written_bytes(path):
 def needed_bytes(data, snapshot=None):
     """Returns the size of a snapshot (the newest), and of the written segments from the one that holds its batch."""
     snapshot = snapshot or max(Path(data).glob("snap-*.snp"))
-    segments = run_json(lockstep, "journal", "info", data)["segments"]
+    segments = run_json(lockstep, "info", data)["segments"]
     later = [
         each["file"] for each in segments if each["batches"] and each["last_batch"] >= int(snapshot.stem[5:], 16) - 1
     ]
@@ -69,7 +69,7 @@ def test_a_standalone_node_reads_only_what_it_needs(ending):
         assert snapshot.exists()
         assert node.metrics()["lockstep_journal_corrupt"] == 1 and node.status()["journal_corrupt"]
         status = run(lockstep, "cluster", "status", "--strict", "--admin", node.addresses["admin"], status=5)
-        assert "CORRUPT" in status and "journal verify" in status
+        assert "CORRUPT" in status and "verify --files" in status
 
 
 def test_the_guides_remedy_removes_a_corrupt_old_segment():
@@ -80,7 +80,7 @@ def test_the_guides_remedy_removes_a_corrupt_old_segment():
     with serve(kv, "data", *with_resp, settings={"snapshots.journal_bytes": 0}) as node:
         take_snapshot(node)
         take_snapshot(node)
-    run(lockstep, "journal", "verify", "data")
+    run(lockstep, "verify", "--files", "data")
 
 
 def test_a_journal_of_a_sixth_of_the_memory_is_read_once():
@@ -116,11 +116,11 @@ def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(
         node.stop()
     options = {"on_crash": "skip", "env": {"POISON_FIXED": "1"}}
     with poison_node.serve("data", **options) as node:
-        segments = run_json(lockstep, "journal", "info", "data")["segments"]
+        segments = run_json(lockstep, "info", "data")["segments"]
         padded = Path("data", [each["file"] for each in segments if each["batches"]][-1])
         obstacle = Path(f"{padded}.tmp/obstacle")
         obstacle.mkdir(parents=True)  # Keeps this process from packing the segment.
-        capture(lockstep, "unban", invocation, "--admin", node.addresses["admin"])
+        capture(lockstep, "recover", "unban", invocation, "--admin", node.addresses["admin"])
         node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
         redis = Redis(node.port("resp"))
         for _ in range(4200):
@@ -135,7 +135,7 @@ def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(
         assert len(node.status()["alerts"]) == 1
         node.wait("the old segment is packed", lambda: padded.stat().st_size < padded_bytes / 2)
     assert len(journal_records(lockstep, "data", "--type", "skip")) == 1
-    run(lockstep, "journal", "verify", "data")
+    run(lockstep, "verify", "--files", "data")
 
 
 @pytest.mark.parametrize("ending", ["kill", "stop"])
@@ -161,12 +161,12 @@ def test_the_oldest_segment_can_be_replayed_without_a_budget_for_snapshots():
         for _ in range(15):
             write(node, 6, keys=2)
             take_snapshot(node)
-    segments = [each for each in run_json(lockstep, "journal", "info", "data")["segments"] if each["batches"]]
+    segments = [each for each in run_json(lockstep, "info", "data")["segments"] if each["batches"]]
     assert len(segments) >= 3 and journal_records(lockstep, "data", "--limit", "1")[0]["batch"] > 1
-    verified = run_json(kv, "replay", "verify", "--data", "data")
+    verified = run_json(kv, "verify", "--replay", "--data", "data")
     assert verified["verdict"] == "equal" and verified["from_batch"] <= segments[0]["last_batch"], verified
     first = journal_records(lockstep, "data", "--limit", "1")[0]["seq"]
-    assert first == run_json(lockstep, "journal", "info", "data")["first_seq"]
+    assert first == run_json(lockstep, "info", "data")["first_seq"]
     assert first > journal_records(lockstep, "data", "1..end", "--limit", "1")[0]["seq"]
     run(kv, "state", "show", "--limit", "1", "--at", str(first), "--data", "data")
 
@@ -176,7 +176,7 @@ def test_padding_causes_no_snapshot():
         redis = Redis(node.port("resp"))
         for i in range(500):
             assert redis.ask("SET", "key", i) == "OK"
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         assert node.metrics()["lockstep_snapshots_total"] == 1
         redis.ask("SET", "key", value)
         node.wait("the records cause a snapshot", lambda: node.metrics()["lockstep_snapshots_total"] == 2)

@@ -64,14 +64,14 @@ def test_restore_stops_inside_a_batch():
     with serve(bank, "by_seq") as node:
         load(node, 1000)
         node.stop()
-    run(bank, "replay", "verify", "--data", "by_seq")
+    run(bank, "verify", "--replay", "--data", "by_seq")
 
 
 def test_without_lists_the_replies_that_change():
     with serve(bank, "data") as node:
         for amount in 10, 1000:
             send(node, "bank.Deposit", account=3, amount=amount)
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         send(node, "bank.Transfer", to=4, amount=500, **{"from": 3})
         send(node, "bank.Deposit", account=19, amount=7)
         back_up(node)
@@ -84,7 +84,7 @@ def test_without_lists_the_replies_that_change():
         "bank.Rejected",
     )
     assert sql("select key, value from Branch_accounts", "--data", "restored") == [(3, 10), (19, 7)]
-    assert end_of(lockstep, "restored")["seq"] == run_json(lockstep, "backup", "status", "backup")["end"]["seq"]
+    assert end_of(lockstep, "restored")["seq"] == run_json(lockstep, "info", "backup")["end"]["seq"]
 
 
 def test_without_rejects_a_retry_and_a_request_after_the_end():
@@ -125,20 +125,18 @@ def test_restored_node_has_a_new_identity():
         assert first_item(node, position).kind == "event" and greet(node, welcome[16:32])[1] == 2
         back_up(node)
     cluster_id = run_json(bank, "restore", "backup", "--data", "restored")["cluster"]
-    assert cluster_id != run_json(lockstep, "journal", "info", "data")["cluster"]
+    assert cluster_id != run_json(lockstep, "info", "data")["cluster"]
     stored = contents("backup")
     with serve(bank, "restored", "--http", "127.0.0.1:0") as node:
         _, kind, error = greet(node, welcome[16:32])
         assert (kind, error[0]) == (6, 13), "the error is no_session"
         assert first_item(node, position).kind == "reset"
         send(node, "bank.Deposit", account=3, amount=5)
-        fails(
-            4, ["needs a new location"], lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "backup"
-        )
+        fails(4, ["needs a new location"], lockstep, "backup", "backup", "--admin", node.addresses["admin"])
         assert contents("backup") == stored
         back_up(node, "restored", "second")
-        node.wait("the backup has a snapshot", lambda: capture(lockstep, "backup", "status", "second").returncode == 0)
-    run(bank, "backup", "verify", "second")
+        node.wait("the backup has a snapshot", lambda: capture(lockstep, "info", "second").returncode == 0)
+    run(bank, "verify", "second")
     assert sql("select value from Branch_accounts", "--data", "second") == [(15,)]
 
 
@@ -155,7 +153,7 @@ def test_old_member_cannot_join(new_cluster):
             "cluster.members": f"1={cluster.peers[0]}",
         }
         cluster.start(0, 1)
-        cluster.change("add", 2, cluster.peers[1])
+        cluster.change("add", 2, cluster.peers[1], "--learner")
         cluster.wait(
             "the members reject each other",
             lambda: re.search("another cluster|other cluster|belongs to cluster", cluster.logs()),
@@ -172,7 +170,7 @@ def test_skipped_crash_stays_skipped(work):
         node.wait("the node serves", lambda: node.try_status().get("ready"))
         assert Redis(node.port("resp")).ask("ADD", 300) == 321
         back_up(node)
-    run(poison, "backup", "verify", "backup")
+    run(poison, "verify", "backup")
     first = min(sql("select seq from requests", "--requests", "--data", "backup", program=poison))[0]
     run(poison, "restore", "backup", "--without", str(first), "--data", "restored")
     with serve(poison, "restored") as node:
@@ -200,8 +198,8 @@ def test_restore_across_two_upgrades(work):
     def balance(data):
         return sql("select * from Branch_accounts where key = 1", "--data", data, *releases, program=newest)[0][-1]
 
-    fails(5, ["--releases"], newest, "backup", "verify", "backup")
-    run(newest, "backup", "verify", "backup", *releases)
+    fails(5, ["--releases"], newest, "verify", "backup")
+    run(newest, "verify", "backup", *releases)
     fails(5, ["--releases"], newest, "restore", "backup", "--without", first, "--data", "incomplete")
     assert not os.path.exists("incomplete")
     run(newest, "restore", "backup", "--before", str(int(first) + 1), "--data", "release1", *releases)
@@ -216,7 +214,7 @@ def test_restore_across_two_upgrades(work):
         ) == 3
         start_restored_cluster(restored, result["cluster"])
         assert Redis(restored.nodes[restored.leader()].port("resp")).ask("DEPOSIT", 1, 1) == 502
-        run(lockstep, "snapshot", "take", restored.admin(restored.leader()))
+        run(lockstep, "cluster", "snapshot", restored.admin(restored.leader()))
         restored.wait_converged()
         restored.stop_and_verify()
 
@@ -290,7 +288,7 @@ def test_guide():
     os.environ["PATH"] = ":".join([*map(os.path.dirname, (bank, lockstep)), os.environ["PATH"]])
     blocks = "".join(BLOCK.findall((root / "docs/guides/backup.md").read_text()))
     (start, _), *commands = COMMAND.findall(blocks)
-    assert start == "lockstep backup run --admin $NODES --to backup &"
+    assert start == "lockstep backup backup --admin $NODES &"
     with serve(bank, "data") as node:
         os.environ |= {"NODES": node.addresses["admin"], "BANK": node.addresses["listen"]}
         backup, shift = BackupRun(lockstep, [node.addresses["admin"]], "backup"), 0

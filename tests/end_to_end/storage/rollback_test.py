@@ -70,7 +70,7 @@ def test_a_running_node_returns_to_an_installed_executable():
         assert balance == 1211203
         fails(5, ["a migrate() hook of ledger.Branch has run in the upgrade to release 3"], *upgrade(2, node))
         node.stop()
-    assert len(run_json(second, "replay", "verify", "--data", "data", *installed)["releases"]) == 5
+    assert len(run_json(second, "verify", "--replay", "--data", "data", *installed)["releases"]) == 5
 
 
 def test_a_copy_of_the_old_executable_can_be_the_next_release():
@@ -115,7 +115,7 @@ def test_lagging_and_new_members_follow_a_rollback(work):
         cluster.wait_converged()
         cluster.stop(2)
         for release in 2, 1:
-            run(*upgrade(release, *cluster.nodes[:2]), "--without", "3")
+            run(*upgrade(release, *cluster.nodes[:2]), "--without-members", "3")
         assert deposit(cluster.nodes[cluster.leader()]) == 11
         cluster.start(2)
         cluster.add_voter(3, 4)
@@ -125,4 +125,4 @@ def test_lagging_and_new_members_follow_a_rollback(work):
         assert deposit(cluster.nodes[cluster.leader()]) == 111
         cluster.wait_converged()
         cluster.stop_and_verify(replay=False)
-    run(second, "replay", "verify", "--data", cluster.data(2), *installed)
+    run(second, "verify", "--replay", "--data", cluster.data(2), *installed)

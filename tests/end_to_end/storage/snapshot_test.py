@@ -32,7 +32,7 @@ def load(redis, first, count):
 
 def take(node):
     """Takes a snapshot under load."""
-    request = Process(lockstep, "snapshot", "take", node.addresses["admin"], "--json")
+    request = Process(lockstep, "cluster", "snapshot", node.addresses["admin"], "--json")
     redis, i = Redis(node.port("resp")), 0
     while request.running():
         load(redis, i, 50)
@@ -66,54 +66,56 @@ def test_take_verify_and_restore(work):
         node.kill()
     assert second["batch"] > first["batch"]
 
-    listed = run_json(lockstep, "journal", "info", "--quick", data)
+    listed = run_json(lockstep, "info", "--quick", data)
     assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed
-    run(lockstep, "journal", "verify", data)
-    run(lockstep, "journal", "verify", second["file"])
+    run(lockstep, "verify", "--files", data)
+    run(lockstep, "verify", "--files", second["file"])
 
-    replayed = run_json(kv, "replay", "verify", "--data", data)
+    replayed = run_json(kv, "verify", "--replay", "--data", data)
     assert replayed["from_batch"] == 0
     check(data, expected)
 
     # Restore only a snapshot.
     snapshot_only = os.path.join(work, "snapshot_only")
-    restored = run_json(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
-    recorded = run_json(lockstep, "hash", "compare", "--last=1", "--at", str(first["batch"]), data)["checkpoints"][0]
+    restored = run_json(lockstep, "restore", first["file"], "--data", snapshot_only)
+    recorded = run_json(lockstep, "cluster", "compare", "--last=1", "--batch", str(first["batch"]), data)[
+        "checkpoints"
+    ][0]
     assert (restored["data"], restored["batch"]) == (snapshot_only, first["batch"]), restored
     assert all(restored[name] == recorded["hashes"][0][name] for name in ("root", "chain")), (restored, recorded)
-    run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only, status=2)
-    compared = run_json(lockstep, "hash", "compare", data, snapshot_only)
+    run(lockstep, "restore", first["file"], "--data", snapshot_only, status=2)
+    compared = run_json(lockstep, "cluster", "compare", data, snapshot_only)
     assert compared["verdict"] == "equal" and compared["batch"] == first["batch"], compared
     check(snapshot_only)
     check(snapshot_only)
-    replayed = run_json(kv, "replay", "verify", "--data", snapshot_only)
+    replayed = run_json(kv, "verify", "--replay", "--data", snapshot_only)
     assert replayed["from_batch"] == first["batch"] and replayed["verdict"] == "equal", replayed
     # In a journal without its first batches, "start" is the oldest snapshot.
     run(lockstep, "journal", "cut", snapshot_only, "start..end", "-o", "cut")
-    cut = run_json(kv, "replay", "verify", "--data", "cut")
+    cut = run_json(kv, "verify", "--replay", "--data", "cut")
     assert all(cut[name] == replayed[name] for name in ("from_batch", "seq", "root")), (cut, replayed)
 
     # Restore a snapshot and the journal after it.
     with_journal = os.path.join(work, "with_journal")
-    run(lockstep, "snapshot", "restore", second["file"], "--data", with_journal, "--journal", data)
-    compared = run_json(lockstep, "hash", "compare", data, with_journal)
+    run(lockstep, "restore", second["file"], "--data", with_journal, "--journal", data)
+    compared = run_json(lockstep, "cluster", "compare", data, with_journal)
     assert compared["verdict"] == "equal" and compared["batch"] > second["batch"], compared
     check(with_journal, expected)
-    reports = [run_json(kv, "replay", "verify", "--data", d) for d in (data, with_journal)]
+    reports = [run_json(kv, "verify", "--replay", "--data", d) for d in (data, with_journal)]
     assert reports[0]["verdict"] == reports[1]["verdict"] == "equal", reports
 
     # The snapshot of an idle node covers its whole journal.
     with serve(kv, snapshot_only, *with_resp, settings=settings) as node:
-        last = run_json(lockstep, "snapshot", "take", node.addresses["admin"])
-        info = run_json(lockstep, "journal", "info", snapshot_only)
+        last = run_json(lockstep, "cluster", "snapshot", node.addresses["admin"])
+        info = run_json(lockstep, "info", snapshot_only)
         assert last["batch"] == info["last_batch"], (last, info)
         node.stop()
 
-    # `journal verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
+    # `verify --files` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
     flip_bit(second["file"], 4096 + 600)
-    run(lockstep, "journal", "verify", data, status=3)
+    run(lockstep, "verify", "--files", data, status=3)
     check(data, expected)
     for path in glob.glob(os.path.join(data, "snap-*.snp")):
         os.unlink(path)
     check(data, expected)
-    assert run_json(lockstep, "journal", "info", "--quick", data)["snapshots"] == []
+    assert run_json(lockstep, "info", "--quick", data)["snapshots"] == []

@@ -89,11 +89,11 @@ def test_all_three_read_the_clock(cluster):
 
 def test_only_a_reply_differs_under_load(cluster):
     leader = prepare(cluster)
-    run(cards, "snapshot", "take", leader.addresses["admin"])
+    run(cards, "cluster", "snapshot", leader.addresses["admin"])
     send_event(leader, "reply", 20_000)
     bundles = [wait_bundle(cluster, i) for i in range(3)]
     assert any(glob.glob(f"{path}/*.snp") for path in bundles)
-    compared = run_json(cards, "hash", "compare", cluster.admin(0), cluster.data(1), cluster.data(2), status=1)
+    compared = run_json(cards, "cluster", "compare", cluster.admin(0), cluster.data(1), cluster.data(2), status=1)
     assert compared["differences"][0]["actors"] == [{"actor": "cards.Faults/1", "state": False, "effects": True}], (
         compared
     )
@@ -115,7 +115,7 @@ def test_a_new_block_differs(cluster):
 
 def test_the_actor_is_compacted_before_and_after_the_fault(cluster):
     leader = prepare(cluster)
-    compact = cards, "compact", "cards.Faults/1", "--admin", *cluster.admins()
+    compact = cards, "cluster", "compact", "cards.Faults/1", "--admin", *cluster.admins()
     run(*compact)
     send_request(leader, "cards.Faults/1", "cards.Fault", {"name": "insert"})
     run(*compact)
@@ -169,7 +169,7 @@ def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):
         node.wait_log(scrubber_finding)
         load(node, 2000)
         node.stop()
-    assert run_json(cards, "replay", "verify", "--data", data)["verdict"] == "equal"
+    assert run_json(cards, "verify", "--replay", "--data", data)["verdict"] == "equal"
 
 
 def test_the_majority_has_overwritten_its_evidence(cluster):
@@ -179,7 +179,7 @@ def test_the_majority_has_overwritten_its_evidence(cluster):
     send_event(leader, "branch", 20_000)
     cluster.start(2)
     bundles = take_bundles(cluster)
-    fails(1, ["has no divergence bundle that covers"], cards, "hash", "compare", *bundles)
+    fails(1, ["has no divergence bundle that covers"], cards, "cluster", "compare", *bundles)
     expect(bisect(bundles), "handler", "cards.Faults/1.plain", "07")
     assert "evidence_bytes" in bisect(bundles, salt=3)["undetermined"][0]
 
@@ -320,7 +320,7 @@ def test_a_transaction_reads_different_actors(markets):
 
 
 def test_a_transaction_reads_a_flipped_bit(markets):
-    run(market, "snapshot", "take", markets.admin(markets.leader()))
+    run(market, "cluster", "snapshot", markets.admin(markets.leader()))
     markets.wait_converged()
     run(market, "query", bob, "market.FlipBit", "--stale", "--connect", markets.address(2))
     send_fault(markets, "read_values")
@@ -346,7 +346,7 @@ def test_a_stored_reply_is_corrupt(markets):
     headers = {"Idempotency-Key": "the-key-of-this-request", "Content-Type": "application/json"}
     request = urllib.request.Request(url, b'{"name": "negate", "value": -123456789012}', headers)
     urllib.request.urlopen(request).close()
-    run(market, "snapshot", "take", markets.admin(markets.leader()))
+    run(market, "cluster", "snapshot", markets.admin(markets.leader()))
     markets.wait_converged()
     values = 123456789012, 123456789013
     replace_in_memory(markets.nodes[2].process.pid, *(value.to_bytes(8, "little") for value in values))

@@ -20,15 +20,15 @@ def test_untracked_write_is_found(work):
     data = f"{work}/data"
     checked = ("--checked", "--data", data)
     add(data, [1, 2, 3])
-    clean = run_json(poison, "replay", "verify", *checked)
+    clean = run_json(poison, "verify", "--replay", *checked)
     assert clean["verdict"] == "equal" and clean["checked"], clean
 
     add(data, [dangling_value, 4])
     report = ["adder/1", "poison.Add", "freed memory that belonged to scratch[0]"]
-    fails(1, report, poison, "replay", "verify", *checked, "--threads", "shared")
-    write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
+    fails(1, report, poison, "verify", "--replay", *checked, "--threads", "shared")
+    write = run_json(poison, "verify", "--replay", *checked, "--executors", "3", status=1)["untracked_write"]
     seq = write.pop("seq")
     assert "poison.cpp:" in write.pop("store"), write
     assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write
-    run_json(poison, "replay", "verify", "--to", str(seq - 1), *checked)
-    fails(1, report, poison, "replay", "verify", "--to", str(seq), *checked)
+    run_json(poison, "verify", "--replay", "--to", str(seq - 1), *checked)
+    fails(1, report, poison, "verify", "--replay", "--to", str(seq), *checked)

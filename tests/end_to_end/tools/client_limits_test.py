@@ -67,7 +67,7 @@ def test_bench_resumes_its_sessions_with_the_next_token(issuer):
             return (
                 bank,
                 "bench",
-                "--requests",
+                "--count",
                 str(1000 * life_s + 1500),
                 "--rate",
                 "1000",
@@ -86,7 +86,7 @@ def test_bench_resumes_its_sessions_with_the_next_token(issuer):
 
 def test_bench_waits_for_its_sessions_and_counts_limited_requests():
     with serve(bank, "data", "--rate-limit", "10") as node:
-        bench = bank, "bench", "--connect", node.addresses["listen"], "--requests", "5000", "--connections", "130"
+        bench = bank, "bench", "--connect", node.addresses["listen"], "--count", "5000", "--connections", "130"
         report = run_json(*bench, status=5)
         assert report["replied"] + report["rejected"] == 5000 and report["replied"] > 0, report
         assert "rate limit" in report["first_error"]

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the command line: exit statuses, JSON output, and error messages that name the object and the remedy."""
 
+import collections
 import contextlib
 import http.server
 import json
 import os
 import re
+import shlex
 import shutil
 import socket
 import struct
@@ -21,7 +23,7 @@ from programs import bank, kv, lockstep, root
 from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, serve_fails, with_resp
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
-compare_last = lockstep, "hash", "compare", "--last=1"
+compare_last = lockstep, "cluster", "compare", "--last=1"
 
 
 @pytest.fixture(scope="module")
@@ -42,27 +44,34 @@ def first_directory(work, recorded):
 def test_usage_and_help(work):
     for program in (bank, kv, lockstep):
         assert "Exit status" in run(program, "--help")
-    for words in (["serve"], ["replay", "verify"], ["journal", "dump"], ["hash", "compare"], ["doctor"], ["bench"]):
+    for words in (
+        ["serve"],
+        ["verify", "--replay"],
+        ["journal", "dump"],
+        ["cluster", "compare"],
+        ["doctor"],
+        ["bench"],
+    ):
         run(bank, *words, "--help")
-    for commands, text in ((("info", "verify"), "the result as JSON"), (("dump",), "one JSON object per line")):
-        for command in commands:
-            assert text in run(lockstep, "journal", command, "--help"), command
-    fails(2, ["required"], bank, "replay", "verify")
+    for command in "info", "verify":
+        assert "the result as JSON" in run(lockstep, command, "--help"), command
+    assert "one JSON object per line" in run(lockstep, "journal", "dump", "--help")
+    fails(2, ["required"], bank, "verify", "--replay")
     fails(2, ["--data"], bank, "serve")
     fails(2, ["fsync", "write", "none"], bank, "serve", "--data", "x", "--durability", "maybe")
     fails(2, ["HOST:PORT"], bank, "serve", "--data", work + "/never", "--listen", "nonsense")
-    fails(2, ["needs actor code"], lockstep, "replay", "verify")
+    fails(2, ["needs actor code"], lockstep, "verify", "--replay", "x")
     fails(2, ["'3' is not an address"], lockstep, "cluster", "transfer", "--admin", "127.0.0.1:1", "3")
-    fails(2, ["is not an address"], lockstep, "clock", "accept", "--admin", "127.0.0.1:1,127.0.0.1:2")
+    fails(2, ["is not an address"], lockstep, "cluster", "snapshot", "--admin", "127.0.0.1:1,127.0.0.1:2")
     fails(2, ["'sevre'", "serve, cluster"], bank, "sevre")
-    fails(2, ["show"], lockstep, "hash", "show", "x")
+    fails(2, ["show"], lockstep, "cluster", "show", "x")
     assert not re.search(
-        "stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "replay", "verify", "--help")
+        "stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "verify", "--replay", "--help")
     )
     fails(2, ["'dmp'", "dump"], lockstep, "journal", "dmp", "x")
     fails(2, ["'--durabilty'", "serve --help"], bank, "serve", "--data", "x", "--durabilty", "none")
     fails(2, ["unexpected option '--bogus'", "journal, state"], lockstep, "--bogus")
-    fails(2, ["unexpected option '--bogus'", "verify, dump"], lockstep, "journal", "--bogus", "info")
+    fails(2, ["unexpected option '--bogus'", "dump, cut"], lockstep, "journal", "--bogus", "info")
     fails(2, ["missing command", "journal, state"], lockstep)
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
@@ -75,34 +84,101 @@ def test_usage_and_help(work):
         fails(2, ["0..65535"], bank, "serve", "--data", work + "/never3", flag, "127.0.0.1:99999")
     fails(2, ["0..65535"], *compare_last, "--admin", "127.0.0.1:99999")
     assert not os.path.exists(work + "/never3")
-    assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
+    assert "durability" in run(bank, "serve", "--data", "x", "--dump-config", "--all")
+
+
+def help_pages(program, *command):
+    """Yields the words and the help text of a command, and of each one below it."""
+    page = run(program, *command, "--help")
+    yield command, page
+    for name in re.findall(r"(?m)^  ([a-z][a-z-]*)  ", page) if "SUBCOMMAND" in page else []:
+        yield from help_pages(program, *command, name)
+
+
+def test_there_are_few_commands_and_each_has_an_example():
+    pages = dict(help_pages(bank))
+    assert len([command for command in pages if len(command) == 1]) == 20
+
+    for program in bank, lockstep:
+        for command, page in help_pages(program):
+            examples = re.findall(rf"(?m)^ *{Path(program).name} (.*)", page.partition("Examples:")[2])
+            assert examples, command
+            for example in examples:
+                words = shlex.split(example)
+                assert tuple(words[: len(command)]) == command, example
+                known = run(program, *words, "--help")
+                assert [
+                    word for word in words if word.startswith("--") and word not in known.partition("Examples:")[0]
+                ] == []
+
+
+def test_a_flag_has_one_kind_of_value():
+    values = collections.defaultdict(set)
+    for _, page in help_pages(bank):
+        for flag, value in re.findall(r"(?m)^ {2,10}(?:-\w, *)?(--[\w-]+)(?: ([A-Z]+))?", page):
+            values[flag].add(value)
+    # One switches on the mode for a query, and the other names the value for gdb.
+    assert values.pop("--watch") == {"", "VALUE"}
+    assert values["--data"] == {"DIR"}
+    assert {flag: names for flag, names in values.items() if len(names) > 1} == {}
+
+
+def test_an_old_name_works_and_says_what_replaces_it(first_directory):
+    for old, new in (
+        ("journal verify", "verify --files"),
+        ("replay verify", "verify --replay"),
+        ("journal info", "info"),
+        ("journal repair", "recover journal"),
+    ):
+        done = capture(bank, *old.split(), "--data", "first", status=0)
+        assert done.stdout and done.stderr == f"note: `{old}` is now `{new}`\n"
+    for old in "skip", "unban", "resolve", "clock accept", "cluster unfence", "cluster force-reconfigure":
+        assert f"`{old}` is now `recover " in capture(lockstep, *old.split(), "--help", status=0).stderr
+    assert len(run(lockstep, "journal", "dump", "first", "--range=-3..end").splitlines()) == 3
+
+
+def test_verify_checks_the_files_before_it_replays(first_directory):
+    assert run_json(bank, "verify", "first")["verdict"] == "equal"
+    fails(0, ["only the files were checked"], lockstep, "verify", "first")
+
+    newest = max(Path("first").glob("snap-*.snp"))
+    assert run_json(lockstep, "info", str(newest))["snapshots"][0]["file"] == str(newest)
+    flip_bit(newest, newest.stat().st_size // 2)
+    fails(3, [newest.name, "CORRUPT", "nothing was replayed"], bank, "verify", "first")
+    run(bank, "verify", "--replay", "first")
 
 
 def test_options_that_cannot_work_are_rejected():
     nobody = "--admin", "127.0.0.1:1"
     for phrase, *command in (
         ("no application to describe", lockstep, "manifest"),
-        ("either --data for a stopped node, or --admin", lockstep, "skip", "5.0.1"),
-        ("either --data for a stopped node, or --admin", lockstep, "skip", "5.0.1", "--data", "x", *nobody),
-        ("either a data directory, or --admin", bank, "ui"),
+        ("--admin is required", lockstep, "recover", "skip", "5.0.1"),
+        ("either --data for a stopped node, or --admin", lockstep, "recover", "skip", "5.0.1", "--data", "x", *nobody),
+        ("--admin is required", bank, "ui"),
         ("either a data directory, or --admin", bank, "ui", "x", *nobody),
-        ("remove RANGE, --since and --until", lockstep, "journal", "dump", "x", "1..5", "--follow"),
+        ("remove RANGE, --from and --to", lockstep, "journal", "dump", "x", "1..5", "--follow"),
         ("--last must be at least 1", lockstep, "journal", "dump", "x", "--last", "0"),
         ("add --data DIR", bank, "state", "diff", "5", "9"),
         ("--at cannot be used with --data", bank, "state", "diff", "5", "9", "--data", "x", "--at", "7"),
         ("use --at for the state", bank, "state", "export", "--data", "x", "--from", "5"),
         ("use --at for the state", bank, "state", "export", "--data", "x", "--requests", "--at", "5"),
         ("need actor code", lockstep, "state", "export", "--data", "x", "--requests"),
-        ("--matrix chooses its own settings", bank, "replay", "verify", "--data", "x", "--matrix", "--checked"),
-        ("--matrix covers one release", bank, "replay", "verify", "--data", "x", "--matrix", "--releases", "."),
-        ("--follow needs either --admin", bank, "replay", "diff", "--follow", "--with", bank),
+        ("--matrix chooses its own settings", bank, "verify", "--replay", "--data", "x", "--matrix", "--checked"),
+        ("--matrix covers one release", bank, "verify", "--replay", "--data", "x", "--matrix", "--releases", "."),
+        ("--admin is required", bank, "replay", "diff", "--follow", "--with", bank),
+        ("--follow needs either --admin", bank, "replay", "diff", "--follow", "--with", bank, "--data", "x", *nobody),
+        ("put --admin after 'unfence'", lockstep, "recover", *nobody, "unfence"),
+        ("--files replays nothing", bank, "verify", "x", "--files", "--to", "5"),
+        ("--every requires --invariants", bank, "verify", "x", "--every", "5"),
+        ("either as RANGE, or with --from and --to", lockstep, "journal", "dump", "x", "1..5", "--from", "3"),
+        ("need a backup or a data directory", bank, "restore", "x.snp", "--data", "y", "--before", "5"),
         ("'upgrade --check' needs actor code", lockstep, "upgrade", "--check", "x"),
         ("'upgrade --data' needs actor code", lockstep, "upgrade", "--data", "x"),
-        ("use: upgrade RELEASE --admin", lockstep, "upgrade", "2"),
+        ("--admin is required", lockstep, "upgrade", "2"),
         ("use: upgrade RELEASE --admin", lockstep, "upgrade", *nobody),
         ("cannot be combined with --data or --check", bank, "upgrade", "2", *nobody, "--data", "x"),
-        ("at most 16 groups", lockstep, "link", *(f"g{port}=127.0.0.1:{port}" for port in range(1, 18))),
-        ("use limits, failed-calls", bank, "explore", "--runs", "1", "--skip", "limits,timers"),
+        ("at most 16 groups", lockstep, "cluster", "link", *(f"g{port}=127.0.0.1:{port}" for port in range(1, 18))),
+        ("use limits, failed-calls", bank, "dev", "explore", "--runs", "1", "--skip", "limits,timers"),
     ):
         fails(2, [phrase], *command)
     assert os.listdir() == []
@@ -115,6 +191,8 @@ def scripted_admin(*pages):
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
+            if self.path == "/status":  # The command looks for other members.
+                return self.send_error(404)
             body = json.dumps(pages[min(len(requests), len(pages) - 1)]).encode()
             requests.append(f"{self.command} {self.path}")
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
@@ -148,16 +226,16 @@ def test_a_decision_goes_to_each_member_until_the_leader_takes_it():
             scripted_admin(cluster_page(verb, "done")) as (leader, requests),
         ):
             others = f"127.0.0.1:1,{follower}"
-            phrases = ["cannot connect", f"{follower}: it is not_leader", "addresses of all members"]
-            fails(5, phrases, lockstep, *command, "--admin", others)
-            printed = run_json(lockstep, *command, "--admin", f"{others},{leader},{leader}")
+            phrases = ["cannot connect", f"{follower}: it is not_leader", "cluster status"]
+            fails(5, phrases, lockstep, "recover", *command, "--admin", others)
+            printed = run_json(lockstep, "recover", *command, "--admin", f"{others},{leader},{leader}")
             assert printed == {"schema": f"lockstep.{verb}/1", **report}
             assert requests == [f"POST /cluster/{verb}?{query}"]
 
 
 def test_skip_names_the_member_that_took_the_decision():
     with scripted_admin(cluster_page("skip", "done")) as (admin, requests):
-        printed = run_json(lockstep, "skip", "8.5.1", "--admin", f"127.0.0.1:1,{admin}")
+        printed = run_json(lockstep, "recover", "skip", "8.5.1", "--admin", f"127.0.0.1:1,{admin}")
         assert printed == {"schema": "lockstep.skip/2", "invocation": "8.5.1", "admin": admin}
         assert requests == ["POST /cluster/skip?invocation=8.5.1"]
 
@@ -180,17 +258,17 @@ def test_a_membership_change_is_not_repeated_after_a_newer_one():
 def test_an_abandoned_snapshot_is_an_error():
     page = {"schema": "lockstep.snapshot/1", "requested": 2, "done": 1}
     with scripted_admin(page, page | {"done": 2, "failure": "the disk is full"}) as (admin, _):
-        fails(7, ["the snapshot was abandoned: the disk is full"], lockstep, "snapshot", "take", admin)
+        fails(7, ["the snapshot was abandoned: the disk is full"], lockstep, "cluster", "snapshot", admin)
 
 
 def test_the_reply_of_another_service_is_not_a_success():
     for page in "ok", cluster_page("other", "done", change=1, requested=0):
         with scripted_admin(page) as (admin, _):
             for phrase, *command in (
-                ("not valid lockstep.cluster.skip/1", "skip", "8.5.1"),
-                ("not valid lockstep.cluster.unban/1", "unban", "8.5.1"),
-                ("not valid lockstep.clock.accept/1", "clock", "accept"),
-                ("not from a lockstep node", "snapshot", "take"),
+                ("not valid lockstep.cluster.skip/1", "recover", "skip", "8.5.1"),
+                ("not valid lockstep.cluster.unban/1", "recover", "unban", "8.5.1"),
+                ("not valid lockstep.clock.accept/1", "recover", "clock"),
+                ("not from a lockstep node", "cluster", "snapshot"),
             ):
                 fails(5, [f"{admin}: the reply is {phrase}"], lockstep, *command, "--admin", admin)
 
@@ -226,13 +304,13 @@ def test_numbers(work):
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
     for option in (
-        ["replay", "verify", "--data", "x", "--executors"],
+        ["verify", "--replay", "--data", "x", "--executors"],
         ["journal", "dump", "x", "--limit"],
         ["journal", "dump", "--follow", "x", "--last"],
-        ["hash", "compare", "--last=1", "x", "--at"],
-        ["hash", "compare", "x", "y", "--timeout-ms"],
-        ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
-        [*bench, "--requests"],
+        ["cluster", "compare", "--last=1", "x", "--batch"],
+        ["cluster", "compare", "x", "y", "--timeout-ms"],
+        ["cluster", "snapshot", "127.0.0.1:1", "--timeout-ms"],
+        [*bench, "--count"],
         [*bench, "--connections"],
         [*bench, "--warmup"],
     ):
@@ -318,7 +396,7 @@ def test_compare_live_nodes(work):
     with serve(bank, first) as node:
         load(node, 20000)
         # A running node locks its directory against writers, but not against readers.
-        info = run_json(lockstep, "journal", "info", first)
+        info = run_json(lockstep, "info", first)
         assert info["last_seq"] > 0 and info["valid"], info
         run(lockstep, "journal", "dump", first, "--limit", "5", "--json")
         serve_fails(7, ["lock", first], bank, first)
@@ -327,15 +405,15 @@ def test_compare_live_nodes(work):
         node.wait("all requests are counted", lambda: node.metrics()["lockstep_requests_total"] == 20000)
         node.stop()
     shutil.copytree(first, copy)
-    run(lockstep, "hash", "compare", first, copy)
+    run(lockstep, "cluster", "compare", first, copy)
     # The thread layout and the I/O backend must not affect the hashes.
     with (
         serve(bank, first) as node,
         serve(bank, copy, "--executors", "3", "--perimeters", "2", "--io", "epoll") as other,
     ):
-        verdict = run_json(lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"], copy)
+        verdict = run_json(lockstep, "cluster", "compare", node.addresses["admin"], other.addresses["admin"], copy)
         assert verdict["verdict"] == "equal" and verdict["batch"] > 0, verdict
-        fails(5, ["INCOMPLETE", "127.0.0.1:1"], lockstep, "hash", "compare", node.addresses["admin"], "127.0.0.1:1")
+        fails(5, ["INCOMPLETE", "127.0.0.1:1"], lockstep, "cluster", "compare", node.addresses["admin"], "127.0.0.1:1")
         # Different requests make the two journals diverge.
         load(node, 3000)
         load(other, 3000, "--connections", "3")
@@ -345,7 +423,7 @@ def test_compare_live_nodes(work):
                 lambda: run_json(*compare_last, data)["checkpoints"][0]["batch"] > verdict["batch"],
             )
         compare_needs_two_sources(work, node.addresses["admin"])
-        fails(1, ["DIVERGED"], lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"])
+        fails(1, ["DIVERGED"], lockstep, "cluster", "compare", node.addresses["admin"], other.addresses["admin"])
         node.stop()
         other.stop()
     wrong_hash_log_is_divergence(work)
@@ -373,11 +451,11 @@ def path_aliases(path):
 
 def compare_needs_two_sources(work, *nodes):
     for source in (work + "/first", *nodes):
-        fails(2, ["at least two", "--last"], lockstep, "hash", "compare", source)
-        fails(2, ["at least two"], lockstep, "hash", "compare", source, "--json")
-        fails(2, ["listed twice"], lockstep, "hash", "compare", source, source)
+        fails(2, ["at least two", "--last"], lockstep, "cluster", "compare", source)
+        fails(2, ["at least two"], lockstep, "cluster", "compare", source, "--json")
+        fails(2, ["listed twice"], lockstep, "cluster", "compare", source, source)
         for other in [":" + source.rsplit(":", 1)[1]] if source in nodes else path_aliases(source):
-            fails(2, ["listed twice", f"also as {other}"], lockstep, "hash", "compare", source, other)
+            fails(2, ["listed twice", f"also as {other}"], lockstep, "cluster", "compare", source, other)
         listed = run_json(*compare_last, "--admin" if source in nodes else "--data", source)
         (shown,) = ({**row, **row["hashes"][0]} for row in listed["checkpoints"])
         assert shown["batch"] > 0 and len(shown["root"]) == len(shown["effects"]) == len(shown["chain"]) == 32, shown
@@ -394,22 +472,22 @@ def test_unrelated_journals_are_incompatible(work):
         load(node, 3000)
         assert Redis(store.port("resp")).ask("SET", "a", "b") == "OK"
         for source in (node.addresses["admin"], store.addresses["admin"], other_cluster, other_program):
-            fails(4, ["INCOMPATIBLE", "unrelated journals", "cluster"], lockstep, "hash", "compare", first, source)
+            fails(4, ["INCOMPATIBLE", "unrelated journals", "cluster"], lockstep, "cluster", "compare", first, source)
         node.stop()
         store.stop()
-    verdict = run_json(lockstep, "hash", "compare", first, other_cluster, status=4)
+    verdict = run_json(lockstep, "cluster", "compare", first, other_cluster, status=4)
     assert verdict["verdict"] == "INCOMPATIBLE" and first in verdict["reason"], verdict
-    fails(4, ["INCOMPATIBLE"], lockstep, "hash", "compare", "127.0.0.1:1", first, other_program)
+    fails(4, ["INCOMPATIBLE"], lockstep, "cluster", "compare", "127.0.0.1:1", first, other_program)
 
 
 @pytest.mark.usefixtures("first_directory")
 def test_replay_and_dump(work):
     first = work + "/first"
-    verified = run_json(bank, "replay", "verify", "--data", first)
+    verified = run_json(bank, "verify", "--replay", "--data", first)
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
-    assert 2000 <= run_json(bank, "replay", "verify", "--to", "2000", "--data", first)["seq"] < verified["seq"]
-    fails(2, [f"to seq {verified['seq']} "], bank, "replay", "verify", "--to", "999999999", "--data", first)
-    fails(4, ["a different application"], kv, "replay", "verify", "--data", first)
+    assert 2000 <= run_json(bank, "verify", "--replay", "--to", "2000", "--data", first)["seq"] < verified["seq"]
+    fails(2, [f"to seq {verified['seq']} "], bank, "verify", "--replay", "--to", "999999999", "--data", first)
+    fails(4, ["a different application"], kv, "verify", "--replay", "--data", first)
     serve_fails(4, ["a different application"], kv, first)
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
@@ -426,11 +504,11 @@ def test_replay_and_dump(work):
     only = run(lockstep, "journal", "dump", first, "--type", "Transfer", "--limit", "3", "--json").splitlines()
     assert [json.loads(line)["type"] for line in only] == ["bank.Transfer"] * 3
     fails(2, ["A..B"], lockstep, "journal", "dump", first, "9..3x")
-    last = run_json(lockstep, "journal", "info", first)["last_seq"]
+    last = run_json(lockstep, "info", first)["last_seq"]
     for beyond in (f"{last + 1}", f"{last + 1}..{last + 50}", f"{last + 1}..end"):
         fails(2, [first, f"run from 1 to {last}"], lockstep, "journal", "dump", first, beyond)
     assert len(run(lockstep, "journal", "dump", first, f"{last}..{last + 50}").splitlines()) == 1
-    assert len(run(lockstep, "journal", "dump", first, "--range=-3..end").splitlines()) == 3
+    assert len(run(lockstep, "journal", "dump", first, "-3..end").splitlines()) == 3
     fails(2, ["'Transfre'", "similar types: bank.Transfer"], lockstep, "journal", "dump", first, "--type", "Transfre")
     fails(2, ["'Nope'"], lockstep, "journal", "dump", first, "2..9", "--type", "Nope", "--json")
     fails(2, ["'Nope'"], lockstep, "journal", "dump", "--follow", first, "--type", "Nope")
@@ -442,7 +520,7 @@ def test_replay_and_dump(work):
         fails(2, ["--from must not be later"], bank, *command, "--data", first, "--from", str(last), "--to", "100")
     for path in "missing/trace.json", "/dev/full":
         fails(7, [f"cannot write {path}"], bank, "replay", "trace", "100", "--data", first, "--perfetto", path)
-    run(lockstep, "journal", "verify", first)
+    run(lockstep, "verify", "--files", first)
 
 
 @pytest.mark.usefixtures("first_directory")
@@ -450,10 +528,10 @@ def test_missing_hash_log_is_incomplete(work):
     unrecorded = work + "/unrecorded"
     shutil.copytree(work + "/first", unrecorded)
     os.truncate(unrecorded + "/hashlog", 128)
-    fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", unrecorded)
+    fails(5, ["INCOMPLETE"], bank, "verify", "--replay", "--data", unrecorded)
     os.unlink(unrecorded + "/hashlog")
-    fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", unrecorded)
-    fails(5, ["INCOMPLETE", "has no hashlog"], lockstep, "hash", "compare", work + "/first", unrecorded)
+    fails(5, ["INCOMPLETE"], bank, "verify", "--replay", "--data", unrecorded)
+    fails(5, ["INCOMPLETE", "has no hashlog"], lockstep, "cluster", "compare", work + "/first", unrecorded)
     fails(5, ["has no hashlog"], *compare_last, unrecorded)
 
 
@@ -461,33 +539,33 @@ def test_missing_hash_log_is_incomplete(work):
 def test_corrupt_hash_log_is_incomplete(work):
     """Hashes after a corrupt entry or header cannot be compared, so the verdict must not be "equal"."""
     first = work + "/first"
-    whole = run_json(bank, "replay", "verify", "--data", first)
+    whole = run_json(bank, "verify", "--replay", "--data", first)
     entries = (os.path.getsize(first + "/hashlog") - 128) // 128
     assert entries > 4, entries
     for entry in (entries - 1, entries // 2, 0):
         data = f"{work}/entry{entry}"
         shutil.copytree(first, data)
         flip_bit(data + "/hashlog", 128 + entry * 128 + 50)
-        verified = run_json(bank, "replay", "verify", "--data", data, status=5)
+        verified = run_json(bank, "verify", "--replay", "--data", data, status=5)
         assert verified["verdict"] == "incomplete" and data + "/hashlog" in verified["reason"], verified
         assert verified["compared"] < whole["compared"] and verified["root"] == whole["root"], verified
-        fails(5, ["INCOMPLETE", data + "/hashlog"], bank, "replay", "verify", "--data", data)
-        fails(5, ["INCOMPLETE", data], lockstep, "hash", "compare", first, data)
+        fails(5, ["INCOMPLETE", data + "/hashlog"], bank, "verify", "--replay", "--data", data)
+        fails(5, ["INCOMPLETE", data], lockstep, "cluster", "compare", first, data)
     # Startup recomputes the lost hashes of the batches that it replays.
     with serve(bank, data) as node:
         node.stop()
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)
 
     # A single flipped header bit is correctable. An overwritten header is not.
     bad_header = work + "/bad_header"
     shutil.copytree(first, bad_header)
     flip_bit(bad_header + "/hashlog", 20)
-    assert run_json(bank, "replay", "verify", "--data", bad_header)["compared"] == whole["compared"]
+    assert run_json(bank, "verify", "--replay", "--data", bad_header)["compared"] == whole["compared"]
     with open(bad_header + "/hashlog", "r+b") as file:
         file.write(b"\x5a" * 128)
-    verified = run_json(bank, "replay", "verify", "--data", bad_header, status=5)
+    verified = run_json(bank, "verify", "--replay", "--data", bad_header, status=5)
     assert verified["verdict"] == "incomplete" and "header is corrupt" in verified["reason"], verified
-    fails(5, ["header is corrupt"], lockstep, "hash", "compare", first, bad_header)
+    fails(5, ["header is corrupt"], lockstep, "cluster", "compare", first, bad_header)
 
 
 def zero_from_batch(segment, batch):
@@ -509,9 +587,7 @@ def test_lost_durable_tail_is_corruption(work):
             load(node, 20000)
             node.wait("hashes are recorded", lambda: os.path.getsize(killed + "/hashlog") > 6 * 128)
             sealed = node.status()["batch_sealed"]
-            node.wait(
-                "the journal is written", lambda: run_json(lockstep, "journal", "info", killed)["last_batch"] >= sealed
-            )
+            node.wait("the journal is written", lambda: run_json(lockstep, "info", killed)["last_batch"] >= sealed)
             node.kill()
         # The hard state may also record durable batches. Restore its early copy, so that only the hash log shows that
         # the lost batches were durable.
@@ -520,8 +596,8 @@ def test_lost_durable_tail_is_corruption(work):
             recorded = struct.unpack_from("<Q", file.read()[-128:], 24)[0]
         assert recorded > 4, recorded
         zero_from_batch(f"{killed}/{sorted(n for n in os.listdir(killed) if n.endswith('.jnl'))[0]}", recorded - 1)
-        verify = [lockstep, "journal", "verify", killed]
-        replay = [bank, "replay", "verify", "--data", killed]
+        verify = [lockstep, "verify", "--files", killed]
+        replay = [bank, "verify", "--replay", "--data", killed]
         start = [bank, "serve", "--data", killed, *any_ports]
         fails(status, [word, str(recorded)], *replay)
         if durability == "none":
@@ -530,7 +606,7 @@ def test_lost_durable_tail_is_corruption(work):
                 node.stop()
                 assert f"unsynced batches up to batch {recorded}" in node.log_text(), node.log_text()
             continue
-        for command in (verify, start, [lockstep, "journal", "repair", killed, "--accept-tail"]):
+        for command in (verify, start, [lockstep, "recover", "journal", killed, "--accept-tail"]):
             fails(3, [str(recorded)], *command)
         os.rename(killed + "/hashlog", killed + "/hashlog.bad")
         with serve(bank, killed) as node:
@@ -546,9 +622,9 @@ def test_empty_hash_log_is_recreated(work):
     for content in (b"", bytes(100), bytes(128)):
         with open(path, "wb") as file:
             file.write(content)
-        assert "is empty" in run(lockstep, "journal", "verify", emptied)
-        fails(5, ["INCOMPLETE", "is empty"], bank, "replay", "verify", "--data", emptied)
-        fails(5, ["INCOMPLETE", "is empty"], lockstep, "hash", "compare", work + "/first", emptied)
+        assert "is empty" in run(lockstep, "verify", "--files", emptied)
+        fails(5, ["INCOMPLETE", "is empty"], bank, "verify", "--replay", "--data", emptied)
+        fails(5, ["INCOMPLETE", "is empty"], lockstep, "cluster", "compare", work + "/first", emptied)
         with serve(bank, emptied) as node:
             node.stop()
             assert "recreated the file" in node.log_text(), node.log_text()
@@ -556,15 +632,15 @@ def test_empty_hash_log_is_recreated(work):
         file.write(bytes(128))
     start = [bank, "serve", "--data", emptied, *any_ports]
     before = contents(emptied)
-    fails(3, [path], lockstep, "journal", "verify", emptied)
+    fails(3, [path], lockstep, "verify", "--files", emptied)
     fails(3, [path, "header is corrupt"], *start)
     assert contents(emptied) == before
     with serve(bank, work + "/other-cluster") as node:
         load(node, 3000)
         node.stop()
     shutil.copyfile(work + "/other-cluster/hashlog", path)
-    fails(4, ["belongs to another cluster"], bank, "replay", "verify", "--data", emptied)
-    fails(4, ["INCOMPATIBLE", "belongs to another cluster"], lockstep, "hash", "compare", work + "/first", emptied)
+    fails(4, ["belongs to another cluster"], bank, "verify", "--replay", "--data", emptied)
+    fails(4, ["INCOMPATIBLE", "belongs to another cluster"], lockstep, "cluster", "compare", work + "/first", emptied)
     before = contents(emptied)
     fails(4, ["belongs to another cluster"], *start)
     assert contents(emptied) == before
@@ -575,7 +651,7 @@ def wrong_hash_log_is_divergence(work):
     mixed = work + "/mixed"
     shutil.copytree(work + "/copy", mixed)
     shutil.copyfile(work + "/first/hashlog", mixed + "/hashlog")
-    fails(1, ["the last equal checkpoint is batch"], bank, "replay", "verify", "--data", mixed)
+    fails(1, ["the last equal checkpoint is batch"], bank, "verify", "--replay", "--data", mixed)
     serve_fails(3, ["the hash log"], bank, mixed)
 
 
@@ -587,15 +663,15 @@ def test_corrupt_journal_is_rejected(work):
     path = Path(corrupt, segment)
     batches = [block for block in blocks(path.read_bytes()) if block.kind == batch_block]
     flip_bit(path, batches[2].offset + 300)
-    fails(3, [segment, "CORRUPT"], lockstep, "journal", "verify", corrupt)
+    fails(3, [segment, "CORRUPT"], lockstep, "verify", "--files", corrupt)
     serve_fails(3, [segment], bank, corrupt)
-    fails(3, [segment], bank, "replay", "verify", "--data", corrupt)
+    fails(3, [segment], bank, "verify", "--replay", "--data", corrupt)
     valid_records_remain_readable(work, corrupt, segment)
 
 
 def valid_records_remain_readable(work, corrupt, segment):
     whole = [record["seq"] for record in journal_records(lockstep, work + "/first")]
-    for selection in ([], ["1..end"], [f"--range=-{len(whole)}..end"]):
+    for selection in ([], ["1..end"], [f"-{len(whole)}..end"]):
         done = capture(lockstep, "journal", "dump", corrupt, *selection, "--json")
         assert done.returncode == 3 and segment in done.stderr, done
         seqs = [json.loads(line)["seq"] for line in done.stdout.splitlines()]
@@ -610,10 +686,10 @@ def valid_records_remain_readable(work, corrupt, segment):
     assert done.returncode == 3 and segment in done.stderr and "cannot be read;" not in done.stderr, done.stderr
     assert [json.loads(line)["seq"] for line in done.stdout.splitlines()] == whole
     # A replay that stops before the corruption gives its hashes. The status is 5 if the node recorded none so early.
-    intact = run_json(bank, "replay", "verify", "--to", str(lost[0] - 1), "--data", work + "/first", status=None)
-    until = run_json(bank, "replay", "verify", "--to", str(lost[0] - 1), "--data", corrupt, status=None)
+    intact = run_json(bank, "verify", "--replay", "--to", str(lost[0] - 1), "--data", work + "/first", status=None)
+    until = run_json(bank, "verify", "--replay", "--to", str(lost[0] - 1), "--data", corrupt, status=None)
     assert until["seq"] == lost[0] - 1 and until["root"] == intact["root"], (until, intact)
-    fails(3, [segment], bank, "replay", "verify", "--to", str(lost[0]), "--data", corrupt)
+    fails(3, [segment], bank, "verify", "--replay", "--to", str(lost[0]), "--data", corrupt)
     if lost[0] > 1:
         run(lockstep, "journal", "dump", corrupt, f"1..{lost[0]}")
 
@@ -632,16 +708,16 @@ def test_invalid_data_directories(work):
     shutil.copytree(work + "/first", partial)
     os.unlink(partial + "/hardstate")
     reading = [
-        [bank, "replay", "verify", "--data"],
-        [lockstep, "journal", "info", "--quick"],
-        [bank, "replay", "verify", "--to", "5", "--data"],
-        [lockstep, "journal", "info"],
-        [lockstep, "journal", "verify"],
+        [bank, "verify", "--replay", "--data"],
+        [lockstep, "info", "--quick"],
+        [bank, "verify", "--replay", "--to", "5", "--data"],
+        [lockstep, "info"],
+        [lockstep, "verify", "--files"],
         [lockstep, "journal", "dump"],
         [lockstep, "journal", "dump", "--follow"],
-        [lockstep, "journal", "repair"],
+        [lockstep, "recover", "journal"],
         [lockstep, "journal", "cut", "-o", work + "/never-cut"],
-        [lockstep, "skip", "5.0.1", "--data"],
+        [lockstep, "recover", "skip", "5.0.1", "--data"],
     ]
     for command in reading:
         fails(7, [f"{missing} is not a data directory", "No such file", "specify a node's"], *command, missing)
@@ -652,18 +728,18 @@ def test_invalid_data_directories(work):
             )
         fails(3, [partial, "no hardstate", "interrupted", "backup"], *command, partial)
     assert os.listdir(empty) == [] and os.listdir(foreign) == ["notes.txt"]
-    fails(7, [missing + ".snp", "No such file"], lockstep, "journal", "verify", missing + ".snp")
+    fails(7, [missing + ".snp", "No such file"], lockstep, "verify", "--files", missing + ".snp")
     serve_fails(7, [a_file, "Not a directory", "another location"], bank, a_file)
     serve_fails(3, [partial, "interrupted"], bank, partial)
     fails(2, [a_file, "specify a directory"], lockstep, "doctor", "--data", a_file)
-    fails(7, [missing, "No such file"], lockstep, "snapshot", "restore", missing, "--data", work + "/restored")
-    fails(2, [empty, "*.snp"], lockstep, "snapshot", "restore", empty, "--data", work + "/restored")
-    fails(3, [a_file, "invalid file size"], lockstep, "snapshot", "restore", a_file, "--data", empty)
+    fails(7, [missing, "No such file"], lockstep, "restore", missing, "--data", work + "/restored")
+    fails(2, [empty, "*.snp"], lockstep, "restore", empty, "--data", work + "/restored")
+    fails(3, [a_file, "invalid file size"], lockstep, "restore", a_file, "--data", empty)
     assert not os.path.exists(work + "/restored") and os.listdir(empty) == []
-    fails(7, ["/nonexistent"], lockstep, "journal", "info", "/nonexistent/journal")
+    fails(7, ["/nonexistent"], lockstep, "info", "/nonexistent/journal")
     first = work + "/first"
-    fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "/nonexistent/journal", first)
-    fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "hash", "compare", "127.0.0.1:1", first)
+    fails(5, ["/nonexistent", "admin address"], lockstep, "cluster", "compare", "/nonexistent/journal", first)
+    fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "cluster", "compare", "127.0.0.1:1", first)
     fails(5, ["INCOMPLETE: /nonexistent", "admin address"], *compare_last, "/nonexistent/journal")
     fails(5, ["127.0.0.1:1  not compared: cannot connect"], *compare_last, "127.0.0.1:1")
 
@@ -673,12 +749,12 @@ def test_failed_commands_leave_no_files(work):
     """A failed command removes the directories that it created. Otherwise the next start would create a new cluster."""
     first, created = work + "/first", work + "/created/nested/data"
     with serve(bank, first) as node:
-        request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
+        request = Process(lockstep, "cluster", "snapshot", node.addresses["admin"])
         while request.running():
             load(node, 2000)
         snapshot = request.finish().strip()
         assert snapshot.endswith(".snp"), snapshot
-        fails(7, ["lock", first], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", first)
+        fails(7, ["lock", first], lockstep, "restore", snapshot, "--data", created, "--journal", first)
         port = node.addresses["listen"]
         for at in (["--listen", port, "--admin", "127.0.0.1:0"], ["--listen", "127.0.0.1:0", "--admin", port]):
             fails(7, ["listen"], bank, "serve", "--data", created, *at)
@@ -696,9 +772,7 @@ def test_failed_commands_leave_no_files(work):
             "127.0.0.1:0",
         )
         node.stop()
-    fails(
-        7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never"
-    )
+    fails(7, ["No such file"], lockstep, "restore", snapshot, "--data", created, "--journal", work + "/never")
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     fails(2, ["no batch"], lockstep, "journal", "cut", first, "99999999..999999999", "-o", created)
     assert not os.path.exists(work + "/created")
@@ -710,13 +784,13 @@ def test_failed_commands_leave_no_files(work):
         file.write("mine")
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     assert "notes.txt" in os.listdir(created)
-    fails(7, ["Not a directory"], lockstep, "snapshot", "restore", snapshot, "--data", created + "/notes.txt")
+    fails(7, ["Not a directory"], lockstep, "restore", snapshot, "--data", created + "/notes.txt")
     fails(7, ["Not a directory"], bank, "serve", "--data", created + "/notes.txt", "--listen", "127.0.0.1:0")
     assert "notes.txt" in os.listdir(created)
     shutil.rmtree(work + "/created")
     # A restored directory can be compared without starting a node on it.
-    run(lockstep, "snapshot", "restore", snapshot, "--data", created)
-    restored = run_json(lockstep, "hash", "compare", created, first)
+    run(lockstep, "restore", snapshot, "--data", created)
+    restored = run_json(lockstep, "cluster", "compare", created, first)
     assert restored["verdict"] == "equal" and f"{restored['batch']:016x}" in snapshot, restored
 
 
@@ -747,7 +821,7 @@ def test_several_perimeters(work):
                 assert client.read() == turn + 1
         assert clients[0].ask("GET", "all") == str(50 * len(clients)).encode()
         node.stop()
-    run(kv, "replay", "verify", "--data", data)
+    run(kv, "verify", "--replay", "--data", data)
 
 
 def test_queries(work):

@@ -137,7 +137,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         browser.see(".history tbody tr:first-child .after", "20260107")
         check_page(browser)
         fails(5, ["no checkpoint differs"], cards, "replay", "bisect", bundles[0], cluster.admin(1))
-        fails(1, ["DIFFERS"], lockstep, "hash", "compare", "--last=20", *cluster.admins())
+        fails(1, ["DIFFERS"], lockstep, "cluster", "compare", "--last=20", *cluster.admins())
 
     files = sorted(Path(directory).rglob("*"))
     with Process(cards, "ui", bundles[0], bundles[2]) as ui:
@@ -229,7 +229,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
             "the node has sampled its traffic",
             lambda: any(each["rate"] for each in json.loads(node.get("/traffic"))["seconds"]),
         )
-        with Process(bank, "backup", "run", "--admin", node.addresses["admin"], "--to", f"{work}/backup"):
+        with Process(bank, "backup", f"{work}/backup", "--admin", node.addresses["admin"]):
             open_console(browser, node)
             browser.see(".backups .badge", "s behind")
             browser.shot("cluster")
@@ -479,9 +479,9 @@ def test_a_paused_replay_gives_the_results_of_the_command(work):
     data = f"{work}/paused"
     with serve(bank, data) as node:
         load(node, 60_000)
-        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        run(lockstep, "cluster", "snapshot", node.addresses["admin"])
         load(node, 60_000)
-        snapshot = run_json(lockstep, "journal", "info", "--quick", data)["snapshots"][0]["seq"]
+        snapshot = run_json(lockstep, "info", "--quick", data)["snapshots"][0]["seq"]
         for seq in 1000, 55_000, 54_999, 2000, snapshot, snapshot + 55_000, snapshot + 54_000, snapshot - 1:
             shown = json.loads(query(node, f"state?path=bank.Branch/3&at={seq}")["output"])
             expected = run_json(bank, "state", "show", "bank.Branch/3", "--at", str(seq), "--data", data)
@@ -493,8 +493,8 @@ def test_a_paused_replay_gives_the_results_of_the_command(work):
             dump = [lockstep, "journal", "dump", data, *arguments]
             assert run(*dump, "--last", "3000").splitlines() == run(*dump).splitlines()[-3000:], arguments
         node.stop()
-    fails(2, ["listed twice"], lockstep, "hash", "compare", "--last=20", data, data + "/")
-    segment = [each for each in run_json(lockstep, "journal", "info", data)["segments"] if each["batches"]][-1]
+    fails(2, ["listed twice"], lockstep, "cluster", "compare", "--last=20", data, data + "/")
+    segment = [each for each in run_json(lockstep, "info", data)["segments"] if each["batches"]][-1]
     file = Path(data, os.path.basename(segment["file"]))
     batch_magic = b"LKSTBLK1\x02\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.
     flip_bit(file, file.read_bytes().index(batch_magic, segment["used_bytes"] // 2) + 256)

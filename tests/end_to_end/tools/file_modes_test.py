@@ -21,7 +21,7 @@ def test_copies_exports_and_logs_are_private():
     settings = {"log.file": f"{out}/node.log", "log.actor_file": f"{out}/actors.log"}
     with serve(vault, "data", settings=settings) as node:
         run(*node.client_command("send", "vault.Vault/1", "vault.UsersPut"))
-        run(vault, "snapshot", "take", node.addresses["admin"])
+        run(vault, "cluster", "snapshot", node.addresses["admin"])
         node.stop()
 
     for format in ("csv", "jsonl", "sqlite"):
@@ -29,7 +29,7 @@ def test_copies_exports_and_logs_are_private():
     (out / "trace.json").write_text("an earlier trace, which all users can read")
     run(vault, "replay", "trace", "1..6", "--data", "data", "--perfetto", f"{out}/trace.json")
     run(vault, "journal", "cut", "data", "--out", f"{out}/cut")
-    run(vault, "snapshot", "restore", str(max(Path("data").glob("*.snp"))), "--data", f"{out}/restored")
+    run(vault, "restore", str(max(Path("data").glob("*.snp"))), "--data", f"{out}/restored")
 
     assert len(list(out.iterdir())) == 8
     assert [path for path in out.rglob("*") if not is_private(path)] == []

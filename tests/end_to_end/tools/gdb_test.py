@@ -29,7 +29,7 @@ def data(module_work):
         redis = Redis(node.port("resp"))
         redis.ask("PUT", "a", 2)
         redis.ask("PUT", long_key, 1)
-        run(builds[0], "snapshot", "take", node.addresses["admin"])
+        run(builds[0], "cluster", "snapshot", node.addresses["admin"])
         redis.ask("PUT", "b", 100_000)
         redis.ask("PUT", "b", 200_000)
         redis.ask("ERASE", "a")
@@ -84,7 +84,7 @@ def test_watch_and_navigate_across_a_compaction(work):
         redis.ask("PUT", "a", 1000)
         redis.ask("PUT", "b", 1)
         redis.ask("ERASE", "a")
-        run(builds[0], "compact", "store/1", "--admin", node.addresses["admin"])
+        run(builds[0], "cluster", "compact", "store/1", "--admin", node.addresses["admin"])
         redis.ask("PUT", "c", 3)
         redis.ask("PUT", "b", 2)
         node.stop()
@@ -107,7 +107,7 @@ def test_debug_skipped_crash(work):
         node.finish(status=-SIGSEGV)
     invocation = re.search(r"invocation (\S+) .* crashed", node.log_text())[1]
     run(poison, "serve", "--data", data, "--listen", "127.0.0.1:0", status=-SIGSEGV)
-    run(poison, "skip", invocation, "--data", data)
+    run(poison, "recover", "skip", invocation, "--data", data)
     check(
         poison,
         ["--data", data, "--at", invocation],

@@ -23,7 +23,7 @@ idle_checkpoints_only = {"genesis.checkpoint_interval": 1 << 30}
 
 
 def info(directory, status=0):
-    return run_json(lockstep, "journal", "info", directory, status=status)
+    return run_json(lockstep, "info", directory, status=status)
 
 
 def first_segment(data):
@@ -88,7 +88,7 @@ def test_follow_live(work):
             out, errors = follower.communicate(timeout=timeout_s)
             assert follower.returncode == 0 and out == "" and errors == "", (follower.returncode, out, errors)
             before = wanted
-        run(lockstep, "journal", "verify", data)
+        run(lockstep, "verify", "--files", data)
         node.stop()
 
 
@@ -124,18 +124,18 @@ def test_single_requests_are_packed(work):
             node.stop()
     assert sum(map(os.path.getsize, glob.glob(data + "/seg-*"))) < 1000 * requests
     compare_with_python_reader(data)
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)
     dump_and_repair_corruption(data, work + "/packed-copies")
 
 
 def test_cut_and_replay(work, data):
     last = info(data)["last_seq"]
-    whole = run_json(bank, "replay", "verify", "--data", data)
+    whole = run_json(bank, "verify", "--replay", "--data", data)
     before = contents(data)
     out = work + "/whole"
     cut = run_json(lockstep, "journal", "cut", data, "-o", out)
     assert cut["first_seq"] == 1 and cut["last_seq"] == last, cut
-    replayed = run_json(bank, "replay", "verify", "--data", out)
+    replayed = run_json(bank, "verify", "--replay", "--data", out)
     assert (replayed["root"], replayed["chain"]) == (whole["root"], whole["chain"]), (replayed, whole)
     for end, noted in ((last + 1, False), (last + 2, True)):
         command = [lockstep, "journal", "cut", data, f"1..{end}", "-o", f"{work}/to-{end}", "--json"]
@@ -147,11 +147,11 @@ def test_cut_and_replay(work, data):
     # The range includes seq 1,024, the first checkpoint. A copy without a checkpoint has no hash to verify.
     cut = run_json(lockstep, "journal", "cut", data, "1..1100", "-o", part)
     assert 1099 <= cut["last_seq"] < last, cut
-    assert run_json(bank, "replay", "verify", "--data", part)["seq"] == cut["last_seq"]
+    assert run_json(bank, "verify", "--replay", "--data", part)["seq"] == cut["last_seq"]
     with serve(bank, part) as node:  # A node can serve the copy.
         load(node, 100)
         node.stop()
-    run(bank, "replay", "verify", "--data", part)
+    run(bank, "verify", "--replay", "--data", part)
 
     assert run_json(lockstep, "journal", "cut", data, "500..600", "-o", work + "/no-snapshot")["first_seq"] == 1
     run(lockstep, "journal", "cut", data, "-o", part, status=2)
@@ -162,7 +162,7 @@ def test_cut_after_snapshot(work):
     data, out = work + "/long", work + "/late"
     with serve(bank, data) as node:
         load(node, 3000)
-        request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
+        request = Process(lockstep, "cluster", "snapshot", node.addresses["admin"])
         while request.running():  # A snapshot is taken at a checkpoint, so send requests until the node reaches one.
             load(node, 500)
         request.finish()
@@ -173,7 +173,7 @@ def test_cut_after_snapshot(work):
     cut = run_json(lockstep, "journal", "cut", data, f"{last - 1500}..{last - 500}", "-o", out)
     assert cut["snapshot"] and 1 < cut["first_seq"] <= last - 1500 and last - 501 <= cut["last_seq"] < last, cut
     assert info(out)["first_batch"] == cut["snapshot"] + 1
-    run(bank, "replay", "verify", "--data", out)
+    run(bank, "verify", "--replay", "--data", out)
     compare_with_python_reader(out)
     with serve(bank, out) as node:
         load(node, 100)
@@ -192,9 +192,9 @@ def dump_and_repair_corruption(data, work):
     remaining = run(lockstep, "journal", "dump", corrupt, "--json", status=3).splitlines()
     lost = sum(json.loads(line)["batch"] == middle.index for line in whole)
     assert lost > 0 and len(remaining) == len(whole) - lost, (len(remaining), len(whole), lost)
-    report = run_json(lockstep, "journal", "verify", corrupt, status=3)
+    report = run_json(lockstep, "verify", "--files", corrupt, status=3)
     assert report["findings"][0]["batch"] == middle.index, report["findings"]
-    rejected = run_json(lockstep, "journal", "repair", corrupt, status=3)
+    rejected = run_json(lockstep, "recover", "journal", corrupt, status=3)
     assert rejected["missing"][0]["first_batch"] == middle.index, rejected
     assert contents(corrupt) == before, "a failed repair modified the directory"
 
@@ -203,11 +203,11 @@ def dump_and_repair_corruption(data, work):
     segment = first_segment(repairable)
     seal = next(block.offset for block in blocks(segment) if block.kind == seal_block)
     flip_bit(segment, seal + header_bytes)
-    run(lockstep, "journal", "verify", repairable, status=3)
-    assert "rebuilt from its valid blocks" in run(lockstep, "journal", "repair", repairable)
+    run(lockstep, "verify", "--files", repairable, status=3)
+    assert "rebuilt from its valid blocks" in run(lockstep, "recover", "journal", repairable)
     assert os.path.exists(segment + ".bad")
-    assert "nothing to repair" in run(lockstep, "journal", "repair", repairable)
-    run(bank, "replay", "verify", "--data", repairable)
+    assert "nothing to repair" in run(lockstep, "recover", "journal", repairable)
+    run(bank, "verify", "--replay", "--data", repairable)
 
 
 def test_dump_and_repair_corruption(work, data):
@@ -226,13 +226,13 @@ def test_repair_only_manifest_of_journal(work, other_copy):
     segment = first_segment(data)
     manifest = next(block.offset for block in blocks(segment) if block.kind == schema_block)
     flip_bit(segment, manifest + header_bytes)
-    assert "rebuilt from its valid blocks" in run(lockstep, "journal", "repair", data)
+    assert "rebuilt from its valid blocks" in run(lockstep, "recover", "journal", data)
     if other_copy == "next segment":
         with serve(bank, data) as node:
             node.stop()
     assert "bank.Deposit" in run(lockstep, "journal", "dump", data)
     run(lockstep, "journal", "cut", data, "1..end", "--out", work + "/copy")
-    run(bank, "replay", "verify", "--data", work + "/copy")
+    run(bank, "verify", "--replay", "--data", work + "/copy")
 
 
 def test_repair_segment_headers(work):
@@ -252,23 +252,23 @@ def test_repair_segment_headers(work):
         original = open(path, "rb").read()
         flip_bit(path, 68)
         corrupt = open(path, "rb").read()
-        report = run_json(lockstep, "journal", "verify", data, status=3)
+        report = run_json(lockstep, "verify", "--files", data, status=3)
         assert [finding["file"] for finding in report["findings"]] == [path], report["findings"]
         assert report["last_batch"] == last, report
         serve_fails(3, [path], bank, data)
-        assert "header restored" in run(lockstep, "journal", "repair", data)
+        assert "header restored" in run(lockstep, "recover", "journal", data)
         assert open(path, "rb").read() == original and open(path + ".bad", "rb").read() == corrupt
-        run(lockstep, "journal", "verify", data)
+        run(lockstep, "verify", "--files", data)
 
     flip_bit(data + "/" + preallocated[0]["file"], 68)
     os.remove(data + "/" + preallocated[-1]["file"])
-    assert "preallocated and never used" in run(lockstep, "journal", "verify", data)
-    assert "nothing to repair" in run(lockstep, "journal", "repair", data)
+    assert "preallocated and never used" in run(lockstep, "verify", "--files", data)
+    assert "nothing to repair" in run(lockstep, "recover", "journal", data)
     with serve(bank, data) as node:
         load(node, 100)
         node.stop()
     assert info(data)["last_batch"] > last
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)
 
 
 @pytest.mark.usefixtures("idle_checkpoints")
@@ -276,7 +276,7 @@ def test_accept_tail(work):
     data = work + "/tail"
     with serve(bank, data, settings=idle_checkpoints_only) as node:
         load_until_marked(node, data, 200)
-        run(lockstep, "journal", "repair", data, status=7)  # The node holds the directory lock.
+        run(lockstep, "recover", "journal", data, status=7)  # The node holds the directory lock.
         node.kill()
     segment = first_segment(data)
     # Corrupt the last block. No later block shows whether it was durable, so only the operator may decide to drop it.
@@ -284,10 +284,10 @@ def test_accept_tail(work):
     assert last.kind == mark_block, last
     flip_bit(segment, last.offset + 100)
     serve_fails(3, ["--accept-tail"], bank, data)
-    assert "--accept-tail" in run(lockstep, "journal", "repair", data, status=3)
-    assert "truncated" in run(lockstep, "journal", "repair", data, "--accept-tail")
+    assert "--accept-tail" in run(lockstep, "recover", "journal", data, status=3)
+    assert "truncated" in run(lockstep, "recover", "journal", data, "--accept-tail")
     assert os.path.exists(segment + ".bad")
     with serve(bank, data, settings=idle_checkpoints_only) as node:
         load(node, 100)
         node.stop()
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)

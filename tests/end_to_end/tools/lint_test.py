@@ -25,7 +25,7 @@ marked = {
 @pytest.mark.parametrize("program", [*inspected, bank, kv, matching_engine], ids=lambda path: Path(path).name)
 def test_findings(program):
     expected = marked if Path(program).name.startswith("inspected") else set()
-    report = run_json(program, "lint", status=1 if expected else 0)
+    report = run_json(program, "dev", "lint", status=1 if expected else 0)
     found = {(name, each["rule"], Path(each["file"]).name, each["line"]) for name in lists for each in report[name]}
     assert found == expected, f"{program}: missed {expected - found}, unexpected {found - expected}"
     if expected:
@@ -42,6 +42,6 @@ def test_findings(program):
 
 def test_missing_tools_and_debug_information(work):
     program = inspected[0]
-    fails(5, ["install GNU binutils"], "env", f"PATH={work}", program, "lint")
+    fails(5, ["install GNU binutils"], "env", f"PATH={work}", program, "dev", "lint")
     run("strip", "--strip-debug", "-o", f"{work}/stripped", program)
-    fails(5, ["no debug information", "-g"], f"{work}/stripped", "lint")
+    fails(5, ["no debug information", "-g"], f"{work}/stripped", "dev", "lint")

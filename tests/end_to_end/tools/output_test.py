@@ -59,7 +59,7 @@ def watch_progress(command, pattern, stop):
 
 def test_a_terminal_shows_a_progress_bar_that_is_erased_at_the_end():
     with serve(bank, "data") as node:
-        command = bank, "bench", "--connect", node.addresses["listen"], "--requests", "100000", "--rate", "100"
+        command = bank, "bench", "--connect", node.addresses["listen"], "--count", "100000", "--rate", "100"
         bar = r"\r\x1b\[Kloading [━─]{32} +\d+%  [1-9][\d,]*/100,000 requests .* ETA \d+ s"
         bench, shown = watch_progress((*command, "--json"), bar, lambda _: node.stop())
     assert shown.endswith("\r\x1b[K") and "\n" not in shown, shown
@@ -67,7 +67,7 @@ def test_a_terminal_shows_a_progress_bar_that_is_erased_at_the_end():
 
 
 def test_a_terminal_shows_the_progress_of_a_search():
-    command = bank, "explore", "--seed", "7", "--seconds", "1000", "--jobs", "1", "--json"
+    command = bank, "dev", "explore", "--seed", "7", "--seconds", "1000", "--jobs", "1", "--json"
     line = r"\r\x1b\[Kexploring with seed 7: [\d,]+ runs? in \d+ s; Ctrl-C stops"
     search, shown = watch_progress(command, line, lambda search: search.process.send_signal(signal.SIGINT))
     assert shown.endswith("\r\x1b[K") and "\n" not in shown, shown
@@ -142,17 +142,17 @@ def test_json_is_valid_for_any_path(work):
     shutil.copytree(os.fsencode(work + "/bytes"), binary, ignore=shutil.ignore_patterns(b"snap-*"))
     missing = binary + b"/none"
     for status, command in (
-        (0, [lockstep, "journal", "info", binary]),
-        (0, [lockstep, "journal", "verify", binary]),
-        (0, [lockstep, "hash", "compare", "--last=1", binary]),
-        (0, [lockstep, "hash", "compare", binary, work + "/bytes"]),
-        (5, [lockstep, "hash", "compare", missing, binary]),
-        (0, [kv, "replay", "verify", "--data", binary]),
-        (0, [lockstep, "journal", "info", "--quick", binary]),
-        (0, [lockstep, "journal", "repair", binary]),
+        (0, [lockstep, "info", binary]),
+        (0, [lockstep, "verify", "--files", binary]),
+        (0, [lockstep, "cluster", "compare", "--last=1", binary]),
+        (0, [lockstep, "cluster", "compare", binary, work + "/bytes"]),
+        (5, [lockstep, "cluster", "compare", missing, binary]),
+        (0, [kv, "verify", "--replay", "--data", binary]),
+        (0, [lockstep, "info", "--quick", binary]),
+        (0, [lockstep, "recover", "journal", binary]),
         (0, [lockstep, "journal", "cut", binary, "1..end", "-o", binary + b"/cut"]),
         (0, [lockstep, "doctor", "--data", binary]),
-        (7, [kv, "replay", "verify", "--data", missing]),
+        (7, [kv, "verify", "--replay", "--data", missing]),
     ):
         done = subprocess.run([*command, "--json"], capture_output=True, timeout=timeout_s)
         assert done.returncode == status, (command, done)
@@ -172,12 +172,12 @@ def test_write_errors_are_reported(work):
     commands = (
         [lockstep, "journal", "dump", data],
         [lockstep, "journal", "dump", data, "1", "--json"],
-        [lockstep, "journal", "info", data],
-        [lockstep, "journal", "verify", data, "--json"],
+        [lockstep, "info", data],
+        [lockstep, "verify", "--files", data, "--json"],
         [lockstep, "journal", "dump", "--follow", data, "--limit", "1"],
         [lockstep, "journal", "dump", "--follow", data],
-        [lockstep, "hash", "compare", "--last=1", data],
-        [kv, "replay", "verify", "--data", data],
+        [lockstep, "cluster", "compare", "--last=1", data],
+        [kv, "verify", "--replay", "--data", data],
         [kv, "--help"],
         [kv, "serve", "--data", data, "--dump-config"],
         [lockstep, "--version"],
@@ -194,8 +194,8 @@ def test_write_errors_are_reported(work):
         assert done.returncode == 7 and "cannot write to stdout" in done.stderr, (command, done)
     # A failed write to stderr does not change the exit status.
     with open("/dev/full", "w") as full:
-        assert subprocess.run([lockstep, "journal", "info", work + "/none"], stderr=full).returncode == 7
-        assert subprocess.run([lockstep, "journal", "info"], stderr=full).returncode == 2
+        assert subprocess.run([lockstep, "info", work + "/none"], stderr=full).returncode == 7
+        assert subprocess.run([lockstep, "info"], stderr=full).returncode == 2
 
 
 def test_broken_pipe_is_silent(work):

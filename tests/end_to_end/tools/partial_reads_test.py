@@ -37,13 +37,13 @@ class History:
             load(node, 200_000)
             for key, cents in balances.items():
                 deposit(node, key, cents)
-            snapshot = Path(run(lockstep, "snapshot", "take", node.addresses["admin"]).split()[-1])
+            snapshot = Path(run(lockstep, "cluster", "snapshot", node.addresses["admin"]).split()[-1])
             deposit(node, payer, 1)
             send_request(node, wallet(payer), "wallets.Pay", {"to": payee, "cents": 5})
             node.stop()
-        run(lockstep, "journal", "cut", self.whole, "--range=-1..end", "-o", self.cut)
+        run(lockstep, "journal", "cut", self.whole, "-1..end", "-o", self.cut)
         self.snapshot = snapshot.name
-        self.start = run_json(lockstep, "journal", "info", "--quick", self.cut)["snapshots"][0]["seq"]
+        self.start = run_json(lockstep, "info", "--quick", self.cut)["snapshots"][0]["seq"]
         self.payment = journal_records(lockstep, self.cut, "--type", "Pay")[-1]["seq"]
 
     def damaged(self, data, key, copy="damaged"):
@@ -88,7 +88,7 @@ def test_a_question_reads_the_table_of_contents_and_few_actors(history):
         count, output = bytes_read(wallets, *command, "--data", history.cut, status=status)
         states = 2 if "diff" in command else 1
         assert answer in output and count < states * snapshot_bytes / 2, (command, count, snapshot_bytes)
-    assert bytes_read(lockstep, "journal", "info", "--quick", history.cut)[0] < snapshot_bytes / 10
+    assert bytes_read(lockstep, "info", "--quick", history.cut)[0] < snapshot_bytes / 10
 
 
 def test_a_limit_a_count_and_the_timers_need_few_actors(history):
@@ -105,8 +105,8 @@ def test_a_limit_a_count_and_the_timers_need_few_actors(history):
 
 def test_a_verification_reads_each_actor_once(history):
     snapshot_bytes = Path(history.cut, history.snapshot).stat().st_size
-    for command in (lockstep, "journal"), (wallets, "replay"):
-        assert snapshot_bytes <= bytes_read(*command, "verify", "--data", history.cut)[0] < 1.6 * snapshot_bytes
+    for command in (lockstep, "verify", "--files"), (wallets, "verify", "--replay"):
+        assert snapshot_bytes <= bytes_read(*command, "--data", history.cut)[0] < 1.6 * snapshot_bytes
 
 
 def test_a_damaged_snapshot_is_not_equal_to_an_intact_one(history):
@@ -122,8 +122,8 @@ def test_damage_in_an_unneeded_actor_matters_only_to_a_verification(history):
     for command, status, answer in history.questions():
         done = capture(wallets, *command, "--data", data, status=status)
         assert answer in done.stdout and "skipped" not in done.stderr, command
-    fails(3, [history.snapshot], lockstep, "journal", "verify", data)
-    fails(3, [history.snapshot], wallets, "replay", "verify", "--data", data)
+    fails(3, [history.snapshot], lockstep, "verify", "--files", data)
+    fails(3, [history.snapshot], wallets, "verify", "--replay", "--data", data)
     for command in ("show", wallet(bystander)), ("sql", "select sum(cents) from Wallet"):
         fails(3, [history.snapshot, wallet(bystander)], wallets, "state", *command, "--data", data)
 
@@ -138,9 +138,9 @@ def test_damage_in_a_needed_actor_is_reported(history):
 def test_a_verification_that_cannot_start_at_the_oldest_snapshot_is_incomplete(history):
     with serve(wallets, shutil.copytree(history.whole, "stopped")) as node:
         node.stop()
-    run(lockstep, "journal", "cut", "stopped", f"--range={history.start + 1}..end", "-o", "longer")
+    run(lockstep, "journal", "cut", "stopped", f"{history.start + 1}..end", "-o", "longer")
     shutil.copy(max(Path("stopped").glob("snap-*.snp")), "longer")
-    verify = wallets, "replay", "verify", "--data", history.damaged("longer", bystander)
+    verify = wallets, "verify", "--replay", "--data", history.damaged("longer", bystander)
     fails(5, [history.snapshot, "cannot verify batches", "--from"], *verify)
     run(*verify, "--from", "end")
 

@@ -27,7 +27,7 @@ def expect_exit(process, status, *patterns):
 def test_bench_reports_unsent_requests(work):
     with serve(bank, work + "/stopped", listen=f"127.0.0.1:{free_ports(1)[0]}") as node:
         command = [bank, "bench", "--connect", node.addresses["listen"]]
-        bench = Process(*command, "--requests", "300000000")
+        bench = Process(*command, "--count", "300000000")
         bench.wait("requests are served", lambda: node.metrics()["lockstep_requests_total"] > 20000)
         node.stop()
         expect_exit(bench, 7, r"INCOMPLETE: 300000000 requests, [1-9]\d* succeeded, .* and \d+ never sent: \S")
@@ -46,7 +46,7 @@ def test_bench_reports_json(work):
 def test_bench_writes_the_latency_distribution():
     with serve(bank, "data") as node:
         load(node, 200, "--hgrm", "latency.hgrm")
-        bench = bank, "bench", "--connect", node.addresses["listen"], "--requests", "1"
+        bench = bank, "bench", "--connect", node.addresses["listen"], "--count", "1"
         for path in "missing/latency.hgrm", "/dev/full":
             fails(7, [f"cannot write {path}"], *bench, "--hgrm", path)
     heading, *rows = (line.split() for line in Path("latency.hgrm").read_text().splitlines() if line[:1] not in "#")
@@ -93,7 +93,7 @@ def test_sigterm_interrupts_recovery(work):
     expect_exit(recovering, 0, "stopped while recovering: .*before seq")
     assert int(re.search(r"before seq (\d+)", recovering.log_text())[1]) < requests * 3 // 4, recovering.log_text()
     assert not os.path.exists(ready_file) and not os.path.exists(ready_file + ".tmp")
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)
 
 
 def test_oversized_configuration_is_rejected(work):
@@ -115,7 +115,7 @@ def test_maximum_shard_count_works(work):
     with serve(bank, data, "--executors", "1", settings={"genesis.shards": 4096}) as node:
         load(node, 20000)
         node.stop()
-    run(bank, "replay", "verify", "--data", data)
+    run(bank, "verify", "--replay", "--data", data)
 
 
 def test_unwritable_ready_file_leaves_no_files(work):

@@ -51,7 +51,7 @@ def deposit(node, cents):
 
 
 def snapshot(node):
-    run(first, "snapshot", "take", node.addresses["admin"])
+    run(first, "cluster", "snapshot", node.addresses["admin"])
 
 
 def test_an_identical_build_shows_nothing_through_a_failover(new_cluster):
@@ -119,7 +119,7 @@ def test_a_shadow_applies_the_skips_of_a_node_that_has_crashed():
         node.finish(-signal.SIGABRT)
     shadow.wait_metric("comparing", 0)
     (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", node.log_text())
-    run(first, "skip", invocation, "--data", "data", "--confirm")
+    run(first, "recover", "skip", invocation, "--data", "data", "--confirm")
     with serve(first, "data", *with_resp, admin=address) as node:
         assert deposit(node, 1) == 2
         shadow.wait_log("has skipped invocation " + invocation)

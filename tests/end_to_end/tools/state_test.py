@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `replay verify --jobs`."""
+"""`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `verify --jobs`."""
 
 import contextlib
 import os
@@ -16,7 +16,7 @@ forging_value = -661  # See poison/poison.cpp.
 
 
 def take_snapshot(node, send):
-    request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
+    request = Process(lockstep, "cluster", "snapshot", node.addresses["admin"])
     while request.running():  # A snapshot is taken at a checkpoint, so send requests until the node reaches one.
         send()
     request.finish()
@@ -115,16 +115,16 @@ def test_a_query_cannot_fill_the_disk(data):
 def test_a_forged_snapshot_is_rejected(work):
     with serve(poison, f"{work}/forged", *with_resp) as node:
         assert Redis(node.port("resp")).ask("ADD", forging_value) == forging_value
-        snapshot = run(lockstep, "snapshot", "take", node.addresses["admin"]).split()[-1]
+        snapshot = run(lockstep, "cluster", "snapshot", node.addresses["admin"]).split()[-1]
         Redis(node.port("resp")).ask("ADD", 1)
         node.stop()
-    run(lockstep, "journal", "cut", f"{work}/forged", "--range=-1..end", "-o", copy := f"{work}/forged_copy")
+    run(lockstep, "journal", "cut", f"{work}/forged", "-1..end", "-o", copy := f"{work}/forged_copy")
     for command in (
-        (lockstep, "journal", "verify", copy),
-        (poison, "replay", "verify", "--data", copy),
+        (lockstep, "verify", "--files", copy),
+        (poison, "verify", "--replay", "--data", copy),
         (poison, "state", "show", "adder/1", "--data", copy),
         (poison, "restore", copy, "--data", f"{work}/restored"),
-        (lockstep, "snapshot", "restore", snapshot, "--data", f"{work}/restored"),
+        (lockstep, "restore", snapshot, "--data", f"{work}/restored"),
     ):
         fails(3, ["adder/1", "capacity"], *command)
 
@@ -152,20 +152,21 @@ def test_dump_filters_by_actor_and_time(data):
     ]
     assert dump(data, "--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
     since, until = (run(lockstep, "journal", "dump", data, seq).split()[1] for seq in ("300", "1200"))
-    period = range(records[299]["time_ns"], records[1199]["time_ns"])
-    assert dump(data, "--since", since, "--until", until) == [each for each in records if each["time_ns"] in period]
-    assert dump(data, "--since", "2001-01-01T00:00:00Z", "--until", "2200-01-01T00:00:00Z") == records
-    fails(2, ["timestamps run from"], lockstep, "journal", "dump", data, "--until", "2001-01-01T00:00:00Z")
+    period = range(records[299]["time_ns"], records[1199]["time_ns"] + 1)
+    assert dump(data, "--from", since, "--to", until) == [each for each in records if each["time_ns"] in period]
+    assert dump(data, "--from", "2001-01-01T00:00:00Z", "--to", "2200-01-01T00:00:00Z") == records
+    assert dump(data, "--from", "300", "--to", "1200") == records[299:1200]
+    fails(2, ["timestamps run from"], lockstep, "journal", "dump", data, "--to", "2001-01-01T00:00:00Z")
     fails(2, ["bank.Branch"], lockstep, "journal", "dump", data, "--actor", "Brunch/3")
 
 
 def test_a_cut_with_a_new_snapshot_starts_at_its_range(work, data):
-    record, before = dump(data, "--range=-100..end")[0], contents(data)
+    record, before = dump(data, "-100..end")[0], contents(data)
     cut = run_json(
         bank, "journal", "cut", data, f"{record['seq']}..end", "--new-snapshot", "-o", out := f"{work}/incident"
     )
     assert cut["first_batch"] == record["batch"] and contents(data) == before, cut
-    run(bank, "replay", "verify", "--data", out)
+    run(bank, "verify", "--replay", "--data", out)
     run(bank, "state", "diff", data, out)
     early = run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"]
     fails(5, ["no position is in both"], bank, "state", "diff", out, early)
@@ -175,14 +176,14 @@ def test_the_hash_of_the_starting_snapshot_does_not_verify_a_replay(work, data):
     seq = show(data, source=snapshots(data)[0], program=lockstep)["source"]["position"]["seq"]
     run(lockstep, "journal", "cut", data, f"{seq + 1}..end", "-o", out := f"{work}/one-hash")
     os.truncate(f"{out}/hashlog", 2 * 128)  # Keeps the header and the hash of the snapshot.
-    report = run_json(bank, "replay", "verify", "--data", out, status=5)
+    report = run_json(bank, "verify", "--replay", "--data", out, status=5)
     assert (report["verdict"], report["compared"]) == ("incomplete", 1), report
-    fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", out)
+    fails(5, ["INCOMPLETE"], bank, "verify", "--replay", "--data", out)
 
 
 def test_jobs_give_the_result_of_one_replay(work, data):
     def verify(directory, *arguments):
-        report = run_json(bank, "replay", "verify", "--data", directory, *arguments)
+        report = run_json(bank, "verify", "--replay", "--data", directory, *arguments)
         return report.pop("parts"), report | {"seconds": 0, "data": ""}
 
     _, whole = verify(data)
@@ -216,7 +217,7 @@ def test_replicas_are_equal_only_if_the_nodes_were(work):
     # Without a hash log, the wrong snapshot is detected only where two parallel jobs meet: the replayed state of the
     # first job must match the snapshot from which the second starts.
     os.remove(f"{bad}/hashlog")
-    fails(1, [os.path.basename(snapshots(bad)[0])], poison, "replay", "verify", "--data", bad, "--jobs", "2")
+    fails(1, [os.path.basename(snapshots(bad)[0])], poison, "verify", "--replay", "--data", bad, "--jobs", "2")
 
 
 def test_dump_filters_by_field_and_never_returns_nothing_in_silence(data):
@@ -251,7 +252,7 @@ def test_older_snapshots_stay_within_their_budget(work):
         ) as node:
             for _ in range(count):
                 send_request(node, "bank.Branch/3", "bank.Deposit", {"account": 3, "amount": 1})
-                run(lockstep, "snapshot", "take", node.addresses["admin"])
+                run(lockstep, "cluster", "snapshot", node.addresses["admin"])
             node.stop()
         return [os.path.getsize(path) for path in snapshots("data")]
 

@@ -72,7 +72,7 @@ def test_trace_shows_the_participants(data):
     for seq, kind in (refused, "refused"), (trapped, "null_pointer"):
         assert [(each["trap"]["kind"], each["changes"]) for each in invocations(seq)] == [(kind, [])] * 2
     assert "cid" not in run(market, "state", "show", "--data", data)
-    run(market, "replay", "verify", "--data", data, "--matrix")
+    run(market, "verify", "--replay", "--data", data, "--matrix")
 
 
 def test_blame_names_the_line_in_a_participant(data):
@@ -104,8 +104,8 @@ def test_checked_mode_names_the_line_in_a_participant():
         1,
         ["market.Player/bob", "credits[0]", f"market.cpp:{line('untracked')}"],
         market,
-        "replay",
         "verify",
+        "--replay",
         "--checked",
         "--data",
         "data",
@@ -139,7 +139,7 @@ def test_a_crash_in_a_participant_skips_the_whole_transaction():
         node.wait("the node serves", lambda: node.try_status().get("ready"))
         assert [look(node.addresses["listen"], each)["cents"] for each in ("ann", "bob")] == [999, 1001]
         node.stop()
-    run(market, "replay", "verify", "--data", "data")
+    run(market, "verify", "--replay", "--data", "data")
 
 
 def test_restore_without_a_transaction(data):
@@ -156,7 +156,7 @@ def test_restore_without_a_transaction(data):
 def test_a_program_with_transactions_has_one_executor(data):
     phrases = ["cannot use 2 executors", "Transaction"]
     fails(2, phrases, market, "serve", "--data", "data", "--listen", "127.0.0.1:0", "--executors", "2")
-    fails(2, phrases, market, "replay", "verify", "--data", data, "--executors", "2")
+    fails(2, phrases, market, "verify", "--replay", "--data", data, "--executors", "2")
 
 
 def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
@@ -173,7 +173,7 @@ def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
 
         with Process(market, "stay", "ann", *ports) as ann, Process(market, "stay", "bob", *ports) as bob:
             wait_until("both have entered", lambda: presence("ann") == presence("bob") == (1, 0))
-            run(lockstep, "snapshot", "take", cluster.admins()[cluster.leader()])
+            run(lockstep, "cluster", "snapshot", cluster.admins()[cluster.leader()])
             cluster.kill(leader := cluster.leader())
             ann.process.send_signal(SIGSTOP)
             wait_until("the session of ann has expired", lambda: presence("ann") == (0, 1))
@@ -202,9 +202,9 @@ def test_a_client_that_is_cut_off_doubts_its_session():
 def test_the_bank_benchmarks_transactions():
     bench = bank, "bench", "--workload", "transactions"
     with serve(bank, "branches") as node:
-        fails(5, ["wallets.Wallet"], *bench, "--requests", "9", "--connect", node.addresses["listen"])
+        fails(5, ["wallets.Wallet"], *bench, "--count", "9", "--connect", node.addresses["listen"])
     with serve(wallets, "data") as node:
-        report = run_json(*bench, "--requests", "40000", "--connect", node.addresses["listen"])
+        report = run_json(*bench, "--count", "40000", "--connect", node.addresses["listen"])
         assert (report["replied"], report["trapped"]) == (40000, 0), report
         node.stop()
     total = run_json(wallets, "state", "sql", "select sum(cents) from Wallet", "--data", "data")

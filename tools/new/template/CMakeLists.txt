@@ -36,6 +36,6 @@ add_custom_target(tests DEPENDS project-name-test project-name-explore)
 
 enable_testing()
 add_test(NAME unit COMMAND project-name-test)
-add_test(NAME explore COMMAND project-name-explore explore --runs 1000 --seed 1 --strict)
-add_test(NAME lint COMMAND project-name-explore lint)
+add_test(NAME explore COMMAND project-name-explore dev explore --runs 1000 --seed 1 --strict)
+add_test(NAME lint COMMAND project-name-explore dev lint)
 add_test(NAME replay COMMAND "${CMAKE_CURRENT_SOURCE_DIR}/replay_test.sh" $<TARGET_FILE:project-name-explore>)

@@ -28,6 +28,6 @@ explorer = executable('project-name-explore', objects: for_tests.extract_objects
   dependencies: lockstep, link_args: fast_linker)
 
 test('unit', unit)
-test('explore', explorer, args: ['explore', '--runs', '1000', '--seed', '1', '--strict'], timeout: 300)
-test('lint', explorer, args: 'lint', timeout: 300)
+test('explore', explorer, args: ['dev', 'explore', '--runs', '1000', '--seed', '1', '--strict'], timeout: 300)
+test('lint', explorer, args: ['dev', 'lint'], timeout: 300)
 test('replay', find_program('replay_test.sh'), args: explorer, timeout: 300)

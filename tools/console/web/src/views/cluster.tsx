@@ -147,7 +147,7 @@ function Releases({ releases }: Range) {
           {activated_seq && (
             <>
               {" "}
-              since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a>{" "}
+              since <a href={link("journal", { from: activated_seq })}>seq {count(activated_seq)}</a>{" "}
               <span class="note">
                 <Time time={activated_time!} /> UTC
               </span>
@@ -206,7 +206,7 @@ function BackupsAndReleases({
       </Table>
       {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && (
         <p class="note">
-          No backup is running. <code>lockstep backup run</code> starts one.
+          No backup is running. <code>lockstep backup</code> starts one.
         </p>
       )}
       {upgrade && upgrade.phase !== "idle" && (

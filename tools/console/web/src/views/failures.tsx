@@ -51,7 +51,7 @@ function StuckCalls({ info }: { info: Info }) {
       </Table>
       <p class="note">
         {total > first.length && `These are ${first.length} of ${count(total)} stuck handlers. `}Remove the cause, or
-        see <code>lockstep resolve --help</code>.
+        see <code>lockstep recover resolve --help</code>.
       </p>
     </>
   );

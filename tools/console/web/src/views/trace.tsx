@@ -134,7 +134,7 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
   return (
     <>
       <div class="toolbar title">
-        <h1>{seq ? `Message ${count(seq)}` : /^[\d.]+$/.test(at) ? `Invocation ${at}` : `Position ${at}`}</h1>
+        <h1>{seq ? `Seq ${count(seq)}` : /^[\d.]+$/.test(at) ? `Invocation ${at}` : `Position ${at}`}</h1>
         {seq && (
           <>
             <Step href={seq > 1 && link("trace", { at: seq - 1 })}>← Previous</Step>

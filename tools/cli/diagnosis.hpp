@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Names the faults that need an operator, for `recover`. Changes nothing. Thread-safe.
+
+#include <string>
+#include <vector>
+
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
+#include "tools/cli/cluster_status.hpp"
+
+namespace lockstep {
+
+struct Fault {
+  std::string kind;  ///< An identifier, such as "fenced".
+  std::string description;
+  std::vector<std::string> remedies;  ///< Sentences. A command to run is at the end of its sentence.
+  std::string risk;                   ///< What the fault or a remedy may lose.
+};
+
+/// Returns the faults of a running cluster or standalone node, the most serious first. `admins` are the addresses to
+/// put in the suggested commands, and may be empty.
+[[nodiscard]] std::vector<Fault> diagnose(const ClusterReport& cluster, const std::vector<std::string>& admins);
+
+/// Returns the faults that the files of a node show. Reads the whole journal. Fails if `data` is no data directory.
+[[nodiscard]] Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data);
+
+}  // namespace lockstep

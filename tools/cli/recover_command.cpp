@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+/// `recover` without a subcommand, which names the faults and changes nothing.
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <string>
+#include <vector>
+
+#include "base/text.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "server/admin/admin_client.hpp"
+#include "tools/cli/cluster_status.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/diagnosis.hpp"
+#include "tools/cli/member_discovery.hpp"
+#include "tools/cli/output.hpp"
+
+namespace lockstep {
+namespace {
+
+struct RecoverOptions {
+  std::vector<std::string> admins;
+  std::string data;
+  int timeout_ms = default_timeout_ms(2000);
+  bool json = false;
+};
+
+struct RecoverReport {
+  std::vector<Fault> faults;
+  std::vector<std::string> notes = {};
+  bool is_settled = true;  ///< The cluster serves, or nothing is known against the directory.
+};
+
+Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
+  const ClusterReport cluster = query_cluster(LOCKSTEP_TRY(find_members(options.admins)), options.timeout_ms);
+  const auto is_denied = [](const ClusterRow& row) { return row.error && row.error->code == ErrorCode::usage; };
+  if (const auto denied = std::ranges::find_if(cluster.rows, is_denied); denied != cluster.rows.end())
+    return std::unexpected(denied->error.value());
+
+  RecoverReport found{.faults = diagnose(cluster, options.admins), .is_settled = cluster.verdict == ExitCode::success};
+  for (const ClusterRow& row : cluster.rows) {
+    const std::vector<Condition> conditions = conditions_of(row);
+    if (conditions.empty() || needs_operator(conditions.front())) continue;
+    found.notes.push_back(fmt::format("node {} is {}", row.node, state_text(conditions)));
+  }
+  if (found.faults.empty() && !found.is_settled)
+    found.notes.push_back(
+        fmt::format("{}; run this command again in a moment, and read the members' logs if it lasts", cluster.reason));
+  return found;
+}
+
+Result<RecoverReport> examine_directory(const std::string& data) {
+  PosixDisk disk;
+  RecoverReport found{LOCKSTEP_TRY(diagnose_directory(disk, data))};
+  if (found.faults.empty())
+    found.notes.push_back(
+        "the files show no fault; if the node exits with status 1, its replay differs, so run with your "
+        "application's executable: " +
+        next_command("recover unfence", data));
+  return found;
+}
+
+void print_recover_text(const RecoverReport& found) {
+  for (const Fault& fault : found.faults) {
+    fmt::print("fault    {}\n", escape_controls(fault.description));
+    for (const std::string& remedy : fault.remedies)
+      fmt::print("{:<9}{}\n", &remedy == &fault.remedies.front() ? "remedy" : "", escape_controls(remedy));
+    fmt::print("at risk  {}\n\n", fault.risk);
+  }
+  for (const std::string& note : found.notes) fmt::print("note     {}\n", note);
+  if (found.faults.empty() && found.is_settled) fmt::print("OK: nothing needs an operator\n");
+}
+
+void print_recover_json(const RecoverReport& found) {
+  nlohmann::json faults = nlohmann::json::array();
+  for (const Fault& fault : found.faults)
+    faults.push_back(
+        {{"kind", fault.kind}, {"description", fault.description}, {"remedies", fault.remedies}, {"risk", fault.risk}});
+  print_json_line({{"schema", "lockstep.recover/1"}, {"faults", faults}, {"notes", found.notes}});
+}
+
+Result<ExitCode> recover_command(const RecoverOptions& options) {
+  if (!options.data.empty() && !options.admins.empty())
+    return fail(ErrorCode::usage, "specify either --data for a stopped node, or --admin for running nodes");
+
+  const RecoverReport found =
+      LOCKSTEP_TRY(options.data.empty() ? examine_cluster(options) : examine_directory(options.data));
+  options.json ? print_recover_json(found) : print_recover_text(found);
+  return found.faults.empty() && found.is_settled ? ExitCode::success : ExitCode::incomplete;
+}
+
+}  // namespace
+
+void add_recover(cli::Command parent, const Application* application) {
+  auto options = std::make_shared<RecoverOptions>();
+  cli::Command group = parent.add("recover", "Name each fault, its remedy and what may be lost; or apply a remedy",
+                                  [options] { return conclude(recover_command(*options)); });
+  add_admin_list(group, &options->admins);
+  group.text("--data", &options->data, "Instead of --admin: data directory of a node that does not start");
+  group.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
+  add_admin_options(group);
+  group.json_flag(&options->json);
+
+  add_unfence(group, application);
+  add_skip(group);
+  add_unban(group);
+  add_resolve(group);
+  add_clock(group);
+  add_journal_repair(group);
+  add_force_reconfigure(group);
+}
+
+}  // namespace lockstep

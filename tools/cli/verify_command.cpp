@@ -395,12 +395,14 @@ Result<ExitCode> verify_everything(const Application* application, const VerifyO
   const bool replays = has_journal && application != nullptr;
   const ExitCode files =
       LOCKSTEP_TRY(verify_files(options.data, options.json, replays ? CleanReport::omit : CleanReport::print));
-  std::fflush(stdout);
-  if (has_journal && !replays)
-    fmt::print(stderr, "note: only the files were checked; to replay them too, use your application's executable\n");
-  if (replays && files != ExitCode::success)
-    fmt::print(stderr, "note: nothing was replayed; to replay what is intact, add --replay\n");
-  return replays && files == ExitCode::success ? replay_command(*application, options) : files;
+  if (!has_journal) return files;
+  if (replays && files == ExitCode::success) return replay_command(*application, options);
+
+  if (std::fflush(stdout) != 0) return std::unexpected(stdout_error(errno));
+  fmt::print(stderr, "note: {}\n",
+             replays ? "nothing was replayed; to replay what is intact, add --replay"
+                     : "only the files were checked; to replay them too, use your application's executable");
+  return files;
 }
 
 Result<ExitCode> verify_command(const Application* application, const VerifyOptions& options) {

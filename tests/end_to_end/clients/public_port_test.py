@@ -544,7 +544,7 @@ def test_a_flood_above_the_rate_limit_waits_while_others_are_served(start, issue
         )
 
     def limited():
-        return sum(value for name, value in node.metrics().items() if "rate limit" in name)
+        return sum(value for name, value in node.metrics().items() if "rate_limited" in name)
 
     node.wait("the flood is limited", limited)
     assert [other.use() for _ in range(20)] == [""] * 20

@@ -61,7 +61,7 @@ def test_advertised_address_is_not_local(new_cluster):
         cluster.start(2)
         assert cluster.status(0)["peers"] == listen
         check_serves(cluster)
-        assert cluster.peers[0] in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
+        assert cluster.peers[0] in capture(lockstep, "cluster", "status", "--json", "--admin", *cluster.admins()).stdout
 
 
 def test_names_appear_and_change(new_cluster, request):

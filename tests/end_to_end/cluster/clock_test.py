@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives."""
 
-from node import Redis, capture
+from node import Redis, capture, run
 from programs import kv, lockstep
 from support import fails, forget_boot, run_json, serve, set_clock, with_resp
 
@@ -69,7 +69,8 @@ def test_leader_clock_jumps(work, new_cluster):
         )
         fails(5, [], *status, *cluster.admins(), "--strict")
         fails(5, ["the clock of node 1"], lockstep, "cluster", "transfer", "1", "--admin", *cluster.admins())
-        fails(2, ["leader"], lockstep, "recover", "clock", "--admin", cluster.admin(0))
+        # The command finds the leader, and does not take the wrong clock of the member that it was given.
+        assert "already agrees" in run(lockstep, "recover", "clock", "--admin", cluster.admin(0))
         set_clock(work, "+0")
         cluster.wait_log("agrees with cluster time again", 0)
         cluster.wait("all members are healthy", lambda: capture(*status, *cluster.admins(), "--strict").returncode == 0)

@@ -34,11 +34,11 @@ def status_reports_quorum(cluster):
     assert status["leader"] == cluster.leader() + 1 and status["equal_up_to"] > 0, status
     leader = cluster.leader()
     text = run(lockstep, "cluster", "status", "--admin", admins[leader], admins[leader - 1], "127.0.0.1:1")
-    assert "cannot connect" in text and "2 of 3 voters reachable" in text, text
-    assert "the leader reaches 3" in run(lockstep, "cluster", "status", "--admin", admins[leader])
-    assert "no reachable leader" in run(lockstep, "cluster", "status", "--admin", admins[leader - 1], status=5)
+    assert "cannot connect" in text and "3 of 3 voters reachable" in text, text
+    for admin in admins:
+        assert "3 of 3 voters reachable" in run(lockstep, "cluster", "status", "--strict", "--admin", admin)
     run(lockstep, "cluster", "status", "--strict", "--admin", *admins)
-    run(lockstep, "cluster", "status", "--strict", "--admin", admins[leader], admins[leader - 1], status=5)
+    run(lockstep, "cluster", "status", "--strict", "--admin", admins[leader], "127.0.0.1:1", status=5)
 
 
 def followers_serve_only_stale_queries(cluster):

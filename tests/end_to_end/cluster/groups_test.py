@@ -93,7 +93,7 @@ def test_a_rate_limit_only_slows_the_relay():
         groups.link()
         metrics = groups.nodes["eu"].metrics
         wait_until(
-            "the relay is limited", lambda: any(count for name, count in metrics().items() if "rate limit" in name)
+            "the relay is limited", lambda: any(count for name, count in metrics().items() if "rate_limited" in name)
         )
         groups.clients["us"].transfer(1, "eu", 2, 10)
         wait_until("the call crosses", lambda: groups.metric("received_calls", "us", "eu") == 1)

@@ -53,8 +53,8 @@ def test_halt_and_ban():
 
     with serve("data", on_crash="skip") as node:
         target = "--admin", node.addresses["admin"]
-        wait_for_fault("skipped", *target)
         _connection = send_fault(node, "request", "wild")
+        wait_for_fault("skipped", *target)
         ban = wait_for_fault("banned", *target)
         run(*remedy(ban, "recover unban"))
         assert ban not in run_json(lockstep, "recover", *target, status=5)["faults"]

@@ -417,7 +417,7 @@ def test_debugging_commands_fetch_only_what_they_need(location):
     at_snapshot = str(last_seq(objects("snapshot")[-1]))
     assert run(lockstep, "state", "export", "--data", location, "--at", at_snapshot) == exported("data", at_snapshot)
     fails(5, ["can restore the start of the journal to"], bank, "state", "show", "--data", location, "--at", "99999999")
-    fails(2, ["info"], lockstep, "info", location)
+    assert "\nrestores   the start of the journal to" in run(lockstep, "info", location)
 
 
 @pytest.mark.usefixtures("idle_checkpoints")

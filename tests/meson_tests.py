@@ -55,7 +55,7 @@ NEEDS = {
     "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
-        "blocking earlier_version identity_providers public_port signed_tokens typescript_client users websocket"
+        "blocking earlier_version identity_providers one_address public_port signed_tokens typescript_client users websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",
     "python3-pip python3-setuptools python3-wheel": "client_packages",

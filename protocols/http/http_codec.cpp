@@ -537,7 +537,8 @@ Problem HttpCodec::admission_problem(const Request& request, Admission admission
   if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
   if (admission == Admission::memory_full) return {problems::unavailable, std::string(memory_full_text)};
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
-  if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)
+  if (const std::uint64_t leader = intake_.leader();
+      leader == 0 || leader == options_.member || intake_.members().empty())
     return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};
   const std::string url = leader_url(intake_);
   if (url.empty()) return {problems::not_leader, "the leader does not serve HTTP; set [http] listen on every member"};

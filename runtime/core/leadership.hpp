@@ -8,8 +8,11 @@
 #include <atomic>
 #include <cstdint>
 #include <mutex>
+#include <optional>
 #include <string>
 #include <vector>
+
+#include "lockstep/detail/siphash.hpp"
 
 namespace lockstep {
 
@@ -18,6 +21,14 @@ struct MemberAddresses {
   std::string native = {};  ///< HOST:PORT.
   std::string http = {};    ///< A URL without a final slash, or empty if the member does not serve HTTP.
   std::string admin = {};   ///< HOST:PORT, or empty if it is unknown.
+  /// Set if the member accepts forwarded connections. It is random for each start. See ForwardingHeader.
+  std::optional<HashSecret> forwarding_key = {};
+  bool always_forwards = false;  ///< [clients] forward. Known only for this member.
+
+  /// Returns true if this member forwards its clients while `other` leads. A redirect to its own URL would not help.
+  [[nodiscard]] bool forwards_to(const MemberAddresses& other) const {
+    return forwarding_key && other.forwarding_key && (always_forwards || (!http.empty() && http == other.http));
+  }
 };
 
 /// The addresses at which the members of a cluster serve clients. Members exchange them after the peer handshake, so
@@ -44,6 +55,14 @@ class MemberDirectory {
   [[nodiscard]] std::vector<MemberAddresses> all() const {
     const std::lock_guard lock(mutex_);
     return members_;
+  }
+  /// Returns the members to which `self` may refer its clients. There are none if they all stand behind one address.
+  [[nodiscard]] std::vector<MemberAddresses> for_clients_of(std::uint64_t self) const {
+    const MemberAddresses own = find(self);
+    std::vector<MemberAddresses> members = all();
+    const auto shares_address = [&](const MemberAddresses& each) { return each.id != self && own.forwards_to(each); };
+    if (std::ranges::any_of(members, shares_address)) members.clear();
+    return members;
   }
 
  private:

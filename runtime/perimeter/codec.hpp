@@ -80,7 +80,8 @@ struct CodecLimits {
 
 /// Client traffic counters. Written by the client I/O thread; readable from any thread.
 struct PerimeterMetrics {
-  Counter connections;  ///< Connections currently open.
+  Counter connections;            ///< Connections currently open.
+  Counter forwarded_connections;  ///< Those that are forwarded to the leader, or wait for it.
   Counter connections_total;
   Counter connections_rejected_total;  ///< Closed because of max_connections.
   Counter memory_bytes;                ///< Size of the buffers of all connections.

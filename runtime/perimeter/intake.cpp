@@ -305,7 +305,7 @@ std::uint64_t Intake::node_version() const {
       destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
   changes += leadership_.step_downs.load(std::memory_order_relaxed);
   const auto shortage = static_cast<std::uint64_t>(read_shortage());
-  return 64 * changes + 4 * shortage + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
+  return (changes << 16U) + (shortage << 8U) + (leader() << 1U) + (is_behind() ? 1 : 0);
 }
 
 bool Intake::is_blocked() const {

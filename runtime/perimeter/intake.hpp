@@ -83,6 +83,7 @@ class Intake {
     bool halted = false;
     /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
+    std::uint64_t member = 0;  ///< This member's ID.
     /// A counter that is odd while the client I/O threads must pause for an upgrade. See Sequencer::pause_number().
     const std::atomic<std::uint64_t>* pause_number = nullptr;
     /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
@@ -132,7 +133,7 @@ class Intake {
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
   /// Lets a client I/O thread detect that the node's status has changed. Returns a number that changes when the node
-  /// pauses or resumes requests for an upgrade, steps down, or finds or loses a leader. Thread-safe.
+  /// pauses or resumes requests for an upgrade, steps down, or sees the leader change. Thread-safe.
   [[nodiscard]] std::uint64_t node_version() const;
   /// Returns true if a query still waits to be forwarded, or if the sequencer's request to pause or resume has not been
   /// handled yet.
@@ -151,8 +152,11 @@ class Intake {
   [[nodiscard]] bool may_sequence() const { return leadership_.sequencing.load(std::memory_order_relaxed); }
   /// Returns the leader's id, or 0 if unknown.
   [[nodiscard]] std::uint64_t leader() const { return leadership_.leader.load(std::memory_order_relaxed); }
-  /// Returns the client addresses of the known members, including this one. Empty on a standalone node.
-  [[nodiscard]] std::vector<MemberAddresses> members() const { return leadership_.members.all(); }
+  /// Returns the client addresses of the known members, including this one. Empty on a standalone node, and
+  /// behind one address.
+  [[nodiscard]] std::vector<MemberAddresses> members() const {
+    return leadership_.members.for_clients_of(destinations_.member);
+  }
   [[nodiscard]] bool takes_queries() const { return !destinations_.queries.empty(); }
 
  private:

@@ -36,8 +36,10 @@ constexpr int max_closes_per_poll = 64;
 
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
                      const Options& options)
-    : ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(network) : nullptr),
-      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access, options.tokens, options.blocked),
+    : forwarder_(options.forwarding ? std::make_unique<Forwarder>(network, now_, *options.forwarding) : nullptr),
+      ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(with_forwarder(network)) : nullptr),
+      authenticator_(ipc_ != nullptr ? *ipc_ : with_forwarder(network), options.access, options.tokens,
+                     options.blocked),
       network_(authenticator_.network()),
       options_(options),
       budget_(options.budget),
@@ -54,8 +56,9 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       frames_(options.frame_timeout_ns) {}
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, std::unique_ptr<Codec> codec) {
-  Result<io::Endpoint> bound = network_.listen(at);
-  if (bound) listeners_.push_back(codec == nullptr ? &native_ : codecs_.emplace_back(std::move(codec)).get());
+  const io::Endpoint bound = LOCKSTEP_TRY(network_.listen(at));
+  listeners_.push_back(codec == nullptr ? &native_ : codecs_.emplace_back(std::move(codec)).get());
+  if (forwarder_ != nullptr) forwarder_->set_protocol(listeners_.back()->traits.name);
   return bound;
 }
 
@@ -173,7 +176,22 @@ int Perimeter::work_off_backlog() {
   const bool has_backlog = budget_.is_spent() || outbox_.has_output();
   is_steady_ = closing_.empty() && !has_backlog && leader_by_ns_ == INT64_MAX;
   if (audits_.is_due()) audit();
+  if (forwarder_ != nullptr && follow_forwarder()) return 1;
   return has_backlog || (ipc_ != nullptr && ipc_->wants_poll()) ? 1 : 0;
+}
+
+/// Returns true if the thread must poll again before it sleeps.
+[[gnu::noinline]] bool Perimeter::follow_forwarder() {
+  is_steady_ = false;  // The forwarder's work causes no events here.
+  deadline_ns_ = std::min(deadline_ns_, forwarder_->deadline_ns());
+  metrics_.forwarded_connections.set(forwarder_->connections());
+  if (!forwarder_->take_new_leader()) return forwarder_->wants_poll();
+
+  for (Connection& connection : connections_.all()) {
+    if (connection.is_free() || connection.stage != ConnectionStage::open) continue;
+    if (ipc_ == nullptr || !ipc_->is_local(connection.id)) close_after_replies(connection);
+  }
+  return true;
 }
 
 /// Sets the time by which this thread must poll again, even without input.
@@ -972,7 +990,9 @@ void Perimeter::step_stop() {
       close_after_flush(connection);
     }
   }
-  if (stop_ == Stop::closing && connections_.count() == 0) stopped_.store(true, std::memory_order_release);
+  const bool is_forwarding = forwarder_ != nullptr && forwarder_->connections() != 0 && !hands_over_;
+  if (stop_ == Stop::closing && connections_.count() == 0 && !is_forwarding)
+    stopped_.store(true, std::memory_order_release);
 }
 
 /// Moves the listeners, and the connections that stay open across an upgrade, into kept_. Returns false if some are

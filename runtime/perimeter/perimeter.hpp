@@ -38,6 +38,7 @@
 #include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/forwarder.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
@@ -52,7 +53,8 @@ namespace lockstep {
 class Perimeter final : public Agent {
  public:
   struct Options {
-    bool serves_ipc = false;  ///< Allows a local listener, for shared-memory clients.
+    bool serves_ipc = false;                            ///< Allows a local listener, for shared-memory clients.
+    std::optional<Forwarder::Options> forwarding = {};  ///< Set if the members may stand behind one address.
     std::uint32_t max_connections = 10'000;
     std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
     std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
@@ -118,6 +120,9 @@ class Perimeter final : public Agent {
     std::span<const std::byte> bytes;
   };
 
+  [[nodiscard]] io::Network& with_forwarder(io::Network& network) const {
+    return forwarder_ != nullptr ? *forwarder_ : network;
+  }
   [[nodiscard]] bool is_idle() const;
   [[nodiscard]] bool has_replies() const;
   int serve_events(std::span<const io::NetworkEvent> events);
@@ -126,6 +131,7 @@ class Perimeter final : public Agent {
   int work_off_backlog();
   int finish_poll();
   void update_deadline();
+  [[nodiscard]] bool follow_forwarder();
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
@@ -188,11 +194,12 @@ class Perimeter final : public Agent {
     return connection.hold == Hold::none && !connection.must_retry && turns_.empty() && may_take_turn();
   }
 
+  Now now_;  ///< Time of the current poll iteration.
+  std::unique_ptr<Forwarder> forwarder_;
   std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;
   io::Network& network_;
   Options options_;
-  Now now_;  ///< Time of the current poll iteration.
   PollBudget budget_;
   PerimeterMetrics metrics_;
   ConnectionTable connections_;
@@ -234,7 +241,7 @@ class Perimeter final : public Agent {
 
   // may_have_work() reads these fields, possibly on another thread. Relaxed, because Runner orders the accesses.
   /// Intake::node_version() at the start of the last poll. It changes when the node pauses, resumes, steps down, or
-  /// finds or loses a leader.
+  /// sees the leader change.
   std::atomic<std::uint64_t> seen_version_{0};
   std::atomic<bool> is_blocked_{false};  ///< Input waits for queue space, an election or a ReadIndex round.
 

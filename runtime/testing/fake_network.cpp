@@ -16,6 +16,7 @@ struct FakeSocket {
 
   io::ConnectionId id{};
   std::uint32_t node = 0;
+  std::uint32_t listener = 0;
   FakeSocket* remote = nullptr;  ///< The other end of the connection, or null if that is a test client.
   std::deque<Chunk> inbox;
   std::size_t inbox_bytes = 0;
@@ -188,7 +189,7 @@ void FakeNetwork::poll_peer(FakeSocket& socket) {
 void FakeNetwork::emit(io::NetworkEventKind kind, FakeSocket& socket) {
   if (kind == io::NetworkEventKind::sent) socket.sending = {};
   if (kind == io::NetworkEventKind::closed) socket.open = false;
-  events_.push_back({.kind = kind, .connection = socket.id});
+  events_.push_back({.kind = kind, .listener = socket.listener, .connection = socket.id});
 }
 
 void FakeNetwork::receive(FakeSocket& socket) {
@@ -232,8 +233,11 @@ void PeerFabric::stall_one(std::int64_t for_ns) {
 io::ConnectionId PeerFabric::connect(Node from, const io::Endpoint& to) {
   const auto dialer = network(from).open_socket(++last_slot_);
   constexpr Node nobody = UINT32_MAX;  // This node is never up.
-  const auto listener = addresses_.find(to.text());
-  const auto acceptor = network(listener == addresses_.end() ? nobody : listener->second).open_socket(++last_slot_);
+  const bool is_native = native_ports_.contains(to.text());
+  const std::map<std::string, Node>& ports = is_native ? native_ports_ : addresses_;
+  const auto listener = ports.find(to.text());
+  const auto acceptor = network(listener == ports.end() ? nobody : listener->second).open_socket(++last_slot_);
+  acceptor->listener = is_native ? 1 : 0;
   dialer->outbound = true;
   dialer->remote = acceptor.get();
   acceptor->remote = dialer.get();

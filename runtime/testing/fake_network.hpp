@@ -103,6 +103,8 @@ class PeerFabric {
 
   /// Returns the network of a starting node that listens at `address`.
   FakeNetwork& plug_in(Node node, const std::string& address);
+  /// Lets other nodes connect to a member's native port, which is its second listener.
+  void add_native_port(Node node, const std::string& address) { native_ports_[address] = node; }
   /// Closes the connections of a crashed node. Peers are optionally left unaware, as after a power failure.
   void unplug(Node node, bool notify_peers = true);
   /// Blocks traffic in one direction.
@@ -160,6 +162,7 @@ class PeerFabric {
   ManualClock& clock_;
   std::mt19937_64 random_;
   std::map<std::string, Node> addresses_;
+  std::map<std::string, Node> native_ports_;
   std::map<Node, FakeNetwork> networks_;
   std::set<Node> up_;
   std::vector<SocketPair> connections_;

@@ -121,7 +121,7 @@ bool presents_token(std::string_view authorization, std::string_view token) {
 }
 
 bool is_monitoring_path(const std::string& path) {
-  return path == "/metrics" || path == "/livez" || path == "/readyz";
+  return path == "/metrics" || path == "/livez" || path == "/readyz" || path == "/quorumz";
 }
 
 bool is_backup_path(const std::string& path) {

@@ -89,7 +89,8 @@ HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& 
   if (request.path == "/metrics") return {200, handlers.metrics(), "text/plain; version=0.0.4"};
   const Health health = handlers.health();
   const std::string& problem = request.path == "/livez" ? health.not_live : health.not_ready;
-  return problem.empty() ? HttpResponse{200, "ok\n"} : HttpResponse{503, problem + "\n"};
+  const bool passes = problem.empty() || (request.path == "/quorumz" && health.only_stores_log);
+  return passes ? HttpResponse{200, "ok\n"} : HttpResponse{503, problem + "\n"};
 }
 
 Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers,

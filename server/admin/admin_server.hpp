@@ -26,6 +26,8 @@ namespace lockstep {
 struct Health {
   std::string not_live = {};   ///< Why the process needs a restart. Empty if it does not.
   std::string not_ready = {};  ///< Why clients should use another node. Never empty if `not_live` is set.
+  bool only_stores_log =
+      false;  ///< The node is not ready only because it is fenced or halted. It votes and replicates.
 
   [[nodiscard]] bool is_live() const { return not_live.empty(); }
   [[nodiscard]] bool is_ready() const { return not_ready.empty(); }

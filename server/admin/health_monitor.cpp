@@ -90,7 +90,13 @@ Health HealthMonitor::health() {
   const std::lock_guard lock(mutex_);
   sample();
   const std::string not_live = why_not_live();
-  return {not_live, not_live.empty() ? why_not_ready() : not_live};
+  if (!not_live.empty()) return {not_live, not_live};
+  if (is_stopping_) return {.not_ready = "the node is stopping"};
+
+  std::string problem = why_not_replicating();
+  if (!state_.fence() && !state_.halted_before()) return {.not_ready = std::move(problem)};
+  return {.not_ready = state_.fence() ? "the node is fenced" : "the node is halted",
+          .only_stores_log = problem.empty()};
 }
 
 bool HealthMonitor::is_stalled() {
@@ -144,10 +150,7 @@ std::string HealthMonitor::why_not_live() const {
   return find_stuck_thread(limit_ms);
 }
 
-std::string HealthMonitor::why_not_ready() const {
-  if (is_stopping_) return "the node is stopping";
-  if (state_.fence()) return "the node is fenced";
-  if (state_.halted_before()) return "the node is halted";
+std::string HealthMonitor::why_not_replicating() const {
   if (log_.lacks_space()) return "the disk is full";
   if (std::string stall = find_stall(); !stall.empty()) return stall;
   const cluster::Replicator& replicator = log_.replicator();

@@ -57,7 +57,7 @@ class HealthMonitor final : public Agent {
   [[nodiscard]] std::string with_running_handler(const char* problem) const;
   [[nodiscard]] std::string find_stall() const;
   [[nodiscard]] std::string why_not_live() const;
-  [[nodiscard]] std::string why_not_ready() const;
+  [[nodiscard]] std::string why_not_replicating() const;
 
   const NodeEnvironment& env_;
   StateMachine& state_;

@@ -36,6 +36,8 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
       &M::connections_rejected_total);
   add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
       &M::overdue_total);
+  add(Kind::gauge, "lockstep_connections_forwarded",
+      "Client connections that are forwarded to the leader, or wait for it.", &M::forwarded_connections);
   add(Kind::counter, "lockstep_slow_clients_closed_total",
       "Clients disconnected for not reading replies or holding too much memory.", &M::cut_off_total);
   add(Kind::counter, "lockstep_connections_useless_total", "Clients disconnected for sending only useless input.",

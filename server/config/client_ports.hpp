@@ -36,6 +36,11 @@ namespace lockstep {
                                                const io::Endpoint& native, const io::Endpoint& web,
                                                const io::Endpoint& admin);
 
+/// Returns true if this member may forward its clients to the leader. See MemberAddresses::forwards_to().
+[[nodiscard]] inline bool may_forward(const NodeConfig& config) {
+  return config.cluster_node != 0 && (config.forward || !config.advertise_http.empty());
+}
+
 /// Returns the codec of a ClientPort that the valid `config` enables, or null for the native protocol.
 [[nodiscard]] Result<std::unique_ptr<Codec>> make_codec(std::size_t port, const NodeConfig& config,
                                                         const CodecContext& context,

@@ -194,7 +194,7 @@ std::vector<Key> make_config_keys() {
            "HOST:PORT that Redis Sentinel clients are sent to. Empty uses the local address of their connection."),
       text("node", "admin", &NodeConfig::admin, "Address of the admin HTTP server. Port 0 picks a free port."),
       text("node", "monitoring", &NodeConfig::monitoring,
-           "Address that serves only /metrics, /livez and /readyz. Empty disables it."),
+           "Address that serves only /metrics and the health checks. Empty disables it."),
       choice("node", "durability", &NodeConfig::durability,
              {{"fsync", Durability::fsync}, {"write", Durability::write}, {"none", Durability::none}},
              "Reply after the journal is synced (fsync), once it is in the page cache (write), or without waiting "
@@ -300,6 +300,8 @@ std::vector<Key> make_config_keys() {
            "Admit clients without a credential, even on a non-loopback address or if credentials or jwks is set."),
       flag("clients", "allow_plaintext_tokens", &NodeConfig::allow_plaintext_tokens,
            "Accept tokens without TLS on a non-loopback address, for example behind a proxy that provides TLS."),
+      flag("clients", "forward", &NodeConfig::forward,
+           "Forward each client to the leader, so that one address, such as a load balancer's, can serve the cluster."),
       integer("clients", "rate_limit", &NodeConfig::rate_limit, 0, 10'000'000,
               "Requests, queries and subscriptions that one principal may send per second. 0 disables the limit."),
       text("clients", "rate_limit_exempt", &NodeConfig::rate_limit_exempt,

@@ -144,6 +144,7 @@ struct NodeConfig {
   std::shared_ptr<ClientAccess> client_access;
 
   std::string http;            ///< Listen address for the application's HTTP interface; empty disables it.
+  bool forward = false;        ///< See Forwarder.
   std::string advertise_http;  ///< URL at which other members tell HTTP clients to reach this node; empty is automatic.
   std::string http_origins;    ///< Origins of the web pages that may call the node.
   /// Extra host names that anonymous clients without TLS may send in the Host header. The node checks that header to

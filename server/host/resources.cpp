@@ -15,6 +15,7 @@
 #include "base/text.hpp"
 #include "runtime/log/log_writer.hpp"
 #include "runtime/memory/region.hpp"
+#include "server/config/client_ports.hpp"
 #include "server/config/thread_layout.hpp"
 
 namespace lockstep {
@@ -67,7 +68,8 @@ Result<void> fit_open_files(NodeConfig& config, std::uint64_t limit) {
     return fail(ErrorCode::usage,
                 fmt::format("the limit of {} open files is too low; raise ulimit -n to at least {}", limit, needed));
   const std::uint64_t reserved = std::min<std::uint64_t>(limit - limit / 4, 448 + 200ULL * config.perimeters);
-  lower_setting(config.max_connections, limit - reserved, "[limits] max_connections",
+  const std::uint64_t sockets_per_client = may_forward(config) ? 2 : 1;
+  lower_setting(config.max_connections, (limit - reserved) / sockets_per_client, "[limits] max_connections",
                 "limit on open files (ulimit -n)");
   return {};
 }

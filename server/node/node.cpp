@@ -11,7 +11,9 @@
 #include <vector>
 
 #include "base/log.hpp"
+#include "runtime/perimeter/forwarder.hpp"
 #include "server/admin/node_status.hpp"
+#include "server/config/client_ports.hpp"
 #include "server/startup/node_recovery.hpp"
 
 namespace lockstep {
@@ -86,10 +88,11 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   for (auto& reactor : reactors) {
     const bool is_first = &reactor == &reactors[0];
     // Reserve extra connections so that clients cannot crowd out peers.
-    reactor =
-        LOCKSTEP_TRY(make_reactor({.max_connections = config.max_connections + cluster::PeerMesh::max_peer_connections,
-                                   .changes_owner = is_first && layout.is_shared(),
-                                   .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
+    const std::uint32_t client_sockets =
+        may_forward(config) ? 2 * (config.max_connections + Forwarder::spare_connections) : config.max_connections;
+    reactor = LOCKSTEP_TRY(make_reactor({.max_connections = client_sockets + cluster::PeerMesh::max_peer_connections,
+                                         .changes_owner = is_first && layout.is_shared(),
+                                         .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
   }
   LOCKSTEP_TRY(validate(config));
   auto env = std::make_unique<NodeEnvironment>(application, resolved, layout, clock, std::move(reactors));

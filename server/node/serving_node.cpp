@@ -232,6 +232,8 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::shared_ptr<RateTable> rates_ = make_rate_table(config_);
   std::unique_ptr<TokenVerifier> tokens_;  // Null unless the node has a JWKS file.
+  HashSecret forwarding_key_ = config_.is_simulated ? HashSecret{1, config_.route_seed.value_or(0)}
+                                                    : HashSecret{secure_random(), secure_random()};
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
@@ -288,8 +290,12 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
     admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   }
-  member_.leadership().members.set(client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
-                                                    endpoints_[ClientPort::http], admin_endpoint()));
+
+  MemberAddresses own = client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
+                                         endpoints_[ClientPort::http], admin_endpoint());
+  if (may_forward(config_)) own.forwarding_key = forwarding_key_;
+  own.always_forwards = config_.forward;
+  member_.leadership().members.set(std::move(own));
   return {};
 }
 
@@ -365,6 +371,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     destinations.leadership = &member_.leadership();
   else
     destinations.halted = state_->is_log_only();
+  destinations.member = member_.self();
   Perimeter::Options options;
   options.access = access_.get();
   options.blocked = &state_->execution().blocked();
@@ -385,6 +392,14 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.shares.reserved_connections = config_.max_connections / 2 / client_threads;
   if (index >= first_with_clients_)
     options.shares.guaranteed_connections = ClientShares::guarantee_of(config_.max_connections, client_threads);
+  if (may_forward(config_) && index >= first_with_clients_)
+    options.forwarding = {.leadership = &member_.leadership(),
+                          .self = member_.self(),
+                          .key = forwarding_key_,
+                          .max_wait_ns = std::int64_t{std::max(config_.election_ms, 1000U)} * 5'000'000,
+                          .send_timeout_ns = options.frame_timeout_ns,
+                          .max_connections = config_.max_connections / client_threads + Forwarder::spare_connections,
+                          .max_memory_bytes = options.shares.memory_bytes};
   options.shares.max_reply_bytes = state_->genesis().message_bytes;
   options.shares.hash_secret = state_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;

@@ -48,6 +48,7 @@ end_to_end = {
   'cluster/membership': [bank, lockstep, bank_client],
   'cluster/memory': [ledgers, lockstep],
   'cluster/monitoring': [poison],
+  'cluster/one_address': [bank, kv, lockstep, bank_client],
   'cluster/perimeters': [bank, lockstep, bank_client],
   'cluster/poison': [poison, lockstep],
   'cluster/poison_cluster': [poison, lockstep],

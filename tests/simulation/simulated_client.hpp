@@ -62,6 +62,12 @@ class SimulatedClient {
     if (session_.id() != resuming) report_violation("the node resumed the wrong session");
   }
 
+  void disconnect(FakeNetwork& network) {
+    network.client_closes(connection_);
+    node_lost();
+  }
+
+  [[nodiscard]] bool is_connected() const { return session_.is_connected(); }
   [[nodiscard]] bool all_replied() const { return session_.pending().empty(); }
   [[nodiscard]] std::uint64_t account() const { return account_; }
   [[nodiscard]] std::uint64_t replied() const { return replies_.size(); }
@@ -113,10 +119,6 @@ class SimulatedClient {
     if (is_ready() && !session_.output().empty() && below(2) == 0) session_.on_written(session_.output().size(), {});
     write_all(session_, network, connection_);
     return is_ready();
-  }
-  void disconnect(FakeNetwork& network) {
-    network.client_closes(connection_);
-    node_lost();
   }
   void send_request(FakeNetwork& network) {
     wire::FrameHeader header{.kind = wire::FrameKind::request};

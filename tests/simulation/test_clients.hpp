@@ -9,6 +9,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <random>
 #include <string>
 #include <vector>
 
@@ -34,6 +35,14 @@ class TestClients {
     for (std::uint64_t i = 0; i < register_readers; ++i) readers_.emplace_back(members, seed * 10 + 50 + i);
   }
 
+  /// Sends each new connection to a random running member, as a load balancer does.
+  void use_load_balancer(std::uint64_t seed) {
+    balancer_.emplace(seed);
+    routes_.resize(clients_.size());
+  }
+  /// Returns the number of replies that clients of the load balancer have received through a follower.
+  [[nodiscard]] std::uint64_t forwarded_replies() const { return forwarded_replies_; }
+
   void act() {
     each([](SimulatedClient& client, FakeNetwork& network) { client.act(network); });
     for (RegisterReader& reader : readers_) reader.act();
@@ -44,6 +53,11 @@ class TestClients {
   /// Makes the member's clients read the replies already sent, then disconnect. Call before killing the member.
   void on_member_crash(std::uint32_t member) {
     for (RegisterReader& reader : readers_) reader.on_member_crash(member);
+    for (std::size_t i = 0; i != routes_.size(); ++i) {
+      if (routes_[i].member != member) continue;
+      clients_[i]->read(members_.at(member).network(clients_[i]->account()));
+      clients_[i]->node_lost();
+    }
     if (at_ != member) return;
     for (const auto& client : clients_) {
       client->read(members_.at(member).network(client->account()));
@@ -102,8 +116,38 @@ class TestClients {
  private:
   static constexpr std::int64_t default_timeout_ns = 20'000'000'000;
 
+  /// A client's connection through the load balancer.
+  struct Route {
+    std::uint32_t member = 0;
+    std::int64_t timeout_ns = 0;
+  };
+
+  template <class Use>
+  void each_through_balancer(Use use) {
+    constexpr std::int64_t patience_ns = 8'000'000'000;
+    const std::int64_t now_ns = members_.clock().steady_ns();
+    for (std::size_t i = 0; i != clients_.size(); ++i) {
+      SimulatedClient& client = *clients_[i];
+      Route& route = routes_[i];
+      if (!client.is_connected())
+        route = {static_cast<std::uint32_t>((*balancer_)() % members_.size()), now_ns + patience_ns};
+      if (!members_.is_up(route.member)) {
+        client.node_lost();
+        continue;
+      }
+
+      FakeNetwork& network = members_.at(route.member).network(client.account());
+      const std::uint64_t replied_before = client.replied();
+      use(client, network);
+      if (members_.leader() != route.member) forwarded_replies_ += client.replied() - replied_before;
+      // The simulated network can lose one end of a connection without a reset.
+      if (client.is_connected() && now_ns >= route.timeout_ns) client.disconnect(network);
+    }
+  }
+
   template <class Use>
   void each(Use use) {
+    if (balancer_) return each_through_balancer(use);
     const auto leader = members_.leader();
     if (leader && leader != at_) {
       for (const auto& client : clients_) client->node_lost();
@@ -119,6 +163,9 @@ class TestClients {
   std::vector<RegisterClient*> register_users_;
   std::deque<RegisterReader> readers_;
   std::optional<std::uint32_t> at_;
+  std::optional<std::mt19937_64> balancer_;
+  std::vector<Route> routes_;
+  std::uint64_t forwarded_replies_ = 0;
 };
 
 /// Queries an account's balance at `member`. Returns 0 for an unknown account or an error, and nullopt on timeout.

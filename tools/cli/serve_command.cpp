@@ -126,7 +126,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--http-hosts", "http.hosts", "Host headers that --http accepts from anonymous clients, separated by commas");
   setting("--rate-limit", "clients.rate_limit", "Requests and queries that one principal may send per second");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
-  setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
+  setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics and the health checks");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");
   setting("--jwks", "clients.jwks",
           "Accept signed tokens (JWTs) that the public keys at this HTTPS URL or in this file verify");

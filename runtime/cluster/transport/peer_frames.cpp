@@ -8,6 +8,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/text.hpp"
 #include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
@@ -289,6 +290,16 @@ Result<std::string> read_address(std::span<const std::byte> body) {
   return text;
 }
 
+static std::optional<HashSecret> read_forwarding_key(std::string_view text) {
+  const std::size_t colon = text.find(':');
+  if (colon == std::string_view::npos) return std::nullopt;
+
+  const auto first = parse_decimal<std::uint64_t>(text.substr(0, colon));
+  const auto second = parse_decimal<std::uint64_t>(text.substr(colon + 1));
+  if (!first || !second) return std::nullopt;
+  return HashSecret{*first, *second};
+}
+
 Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body) {
   constexpr std::size_t max_bytes = 1024;
   const std::string text(reinterpret_cast<const char*>(body.data()), body.size());
@@ -303,9 +314,25 @@ Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<
 
   addresses.admin = addresses.http.substr(second_space + 1);
   addresses.http.erase(second_space);
-  if (addresses.admin.contains(' ') || !parse_member_address(addresses.admin))
+  if (const std::size_t third_space = addresses.admin.find(' '); third_space != std::string::npos) {
+    addresses.forwarding_key = read_forwarding_key(std::string_view(addresses.admin).substr(third_space + 1));
+    addresses.admin.erase(third_space);
+    if (!addresses.forwarding_key) return bad("client address frame is malformed");
+  }
+
+  if (!addresses.admin.empty() && !parse_member_address(addresses.admin))
     return bad("client address frame is malformed");
   return addresses;
+}
+
+std::string client_addresses_text(const MemberAddresses& own, bool has_same_release) {
+  std::string text = own.native + " " + own.http;
+  // Another release may have lockstep 0.5.0, which rejects a third field.
+  if (!has_same_release) return text;
+
+  text += " " + own.admin;
+  if (own.forwarding_key) text += fmt::format(" {}:{}", (*own.forwarding_key)[0], (*own.forwarding_key)[1]);
+  return text;
 }
 
 Result<ClockBody> read_clock(std::span<const std::byte> body) {

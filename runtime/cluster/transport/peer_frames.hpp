@@ -15,7 +15,8 @@
 ///     manifest         an encoded Manifest; ends the handshake between different programs
 ///     address          the sender's advertised HOST:PORT, as text; follows the handshake
 ///     client_addresses the sender's native HOST:PORT, a space and its HTTP URL, as text; follows the handshake.
-///                      A peer of the same release also gets a space and the admin HOST:PORT, if there is one
+///                      A peer of the same release also gets a space and the admin HOST:PORT, which may be empty.
+///                      If the sender accepts forwarded clients, a space and its key follow, as NUMBER:NUMBER
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
 ///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:
@@ -322,6 +323,8 @@ struct PeerMessage {
 
 [[nodiscard]] Result<std::string> read_address(std::span<const std::byte> body);
 [[nodiscard]] Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body);
+/// Returns the body of a client_addresses frame.
+[[nodiscard]] std::string client_addresses_text(const MemberAddresses& own, bool has_same_release);
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<ProgressBody> read_progress(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);

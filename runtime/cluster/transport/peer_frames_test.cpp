@@ -254,6 +254,9 @@ TEST_CASE("a client address frame has two or three visible addresses and a bound
   CHECK(read("db2:7070 http://db2 db2:9001").value().http == "http://db2");
   CHECK(read("db2:7070  db2:9001").value().admin == "db2:9001");
   CHECK_FALSE(read("db2:7070 http://db2 db2:9001 db2:9002"));
+  const MemberAddresses forwarding{.native = "db2:7070", .forwarding_key = HashSecret{1, UINT64_MAX}};
+  CHECK(read(client_addresses_text(forwarding, true)).value().forwarding_key == forwarding.forwarding_key);
+  CHECK(client_addresses_text(forwarding, false) == "db2:7070 ");
   CHECK_FALSE(read("db2:7070"));
   CHECK_FALSE(read("db2:7070 http://db2 more"));
   CHECK_FALSE(read("db2:7070 http://db2\r\nSet-Cookie:a"));  // The address becomes a Location header.

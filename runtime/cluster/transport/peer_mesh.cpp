@@ -341,9 +341,7 @@ void PeerMesh::finish_handshake(Peer& peer) {
     send(peer.address.node, PeerFrameKind::address, std::as_bytes(std::span(own)));
   if (const auto own = options_.directory != nullptr ? options_.directory->find(self_.hello.node) : MemberAddresses{};
       !own.native.empty()) {
-    std::string text = own.native + " " + own.http;
-    // Another release may have lockstep 0.5.0, which rejects a third address.
-    if (!own.admin.empty() && peer.connection->channel->has_same_release()) text += " " + own.admin;
+    const std::string text = client_addresses_text(own, peer.connection->channel->has_same_release());
     send(peer.address.node, PeerFrameKind::client_addresses, std::as_bytes(std::span(text)));
   }
   peer.logged.fault.clear();

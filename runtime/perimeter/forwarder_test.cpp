@@ -1,0 +1,268 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/perimeter/forwarder.hpp"
+
+#include <doctest/doctest.h>
+#include <fmt/format.h>
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "runtime/perimeter/forwarding_header.hpp"
+#include "runtime/testing/fake_network.hpp"
+
+namespace lockstep::forwarder_test {
+
+using testing::FakeNetwork;
+using testing::PeerFabric;
+
+constexpr std::uint32_t native_port = 0;
+constexpr std::uint32_t http_port = 1;
+constexpr std::int64_t ms = 1'000'000;
+
+std::string address_of(std::uint32_t id) {
+  return fmt::format("10.0.0.{}:7070", id);
+}
+
+/// A Forwarder, and a record of the connections that it has passed to its member.
+struct Member {
+  struct Served {
+    std::uint32_t port = 0;
+    std::string client_host;
+    std::string input = {};
+    bool is_closed = false;
+  };
+
+  Member(PeerFabric& fabric, const Now& now, std::uint32_t id, Forwarder::Options options)
+      : network(fabric.plug_in(id, fmt::format("10.0.0.{}:7100", id))), forwarder(network, now, with(options, id)) {
+    fabric.add_native_port(id, address_of(id));
+    for (const char* const protocol : {"peer", "native", "http"}) {
+      REQUIRE(forwarder.listen({}));
+      forwarder.set_protocol(protocol);
+    }
+
+    for (std::uint32_t each = 1; each <= 3; ++each)
+      leadership.members.set(
+          {.id = each, .native = address_of(each), .forwarding_key = HashSecret{each, 7}, .always_forwards = true});
+  }
+
+  Forwarder::Options with(Forwarder::Options options, std::uint32_t id) const {
+    options.leadership = &leadership;
+    options.self = id;
+    options.key = {id, 7};
+    return options;
+  }
+
+  void poll() {
+    for (const io::NetworkEvent& event : forwarder.poll()) {
+      if (event.kind == io::NetworkEventKind::accepted)
+        served[event.connection] = {event.listener - 1, forwarder.endpoints(event.connection).remote.host};
+      Served& connection = served.at(event.connection);
+      connection.input.append(reinterpret_cast<const char*>(event.data.data()), event.data.size());
+      connection.is_closed = event.kind == io::NetworkEventKind::closed;
+    }
+  }
+
+  io::ConnectionId connect(std::uint32_t port, const std::string& input) {
+    const io::ConnectionId id = network.connect(port);
+    network.client_sends(id, input);
+    return id;
+  }
+
+  Served& only_served() {
+    REQUIRE(served.size() == 1);
+    return served.begin()->second;
+  }
+
+  void reply(const std::string& bytes) { forwarder.send(served.begin()->first, std::as_bytes(std::span(bytes))); }
+
+  Leadership leadership;
+  FakeNetwork& network;
+  Forwarder forwarder;
+  std::map<io::ConnectionId, Served> served;
+};
+
+struct Cluster {
+  explicit Cluster(const Forwarder::Options& options = {}) {
+    for (std::uint32_t id = 1; id <= 3; ++id) members.emplace_back(fabric, now, id, options);
+    elect(1);
+  }
+
+  Member& operator[](std::uint32_t id) { return members[id - 1]; }
+
+  /// Pass 0 for no leader.
+  void elect(std::uint32_t leader) {
+    for (std::uint32_t id = 1; id <= 3; ++id) {
+      (*this)[id].leadership.leader = leader;
+      (*this)[id].leadership.sequencing = id == leader;
+    }
+  }
+
+  void run_for(std::int64_t duration_ns) {
+    for (std::int64_t passed_ns = 0; passed_ns < duration_ns; passed_ns += ms) {
+      clock.advance(ms);
+      now.steady_ns = clock.steady_ns();
+      for (std::uint32_t id = 1; id <= 3; ++id)
+        if (fabric.is_up(id)) (*this)[id].poll();
+    }
+  }
+
+  ManualClock clock{0};
+  Now now;
+  PeerFabric fabric{clock, 1};
+  std::deque<Member> members;
+};
+
+TEST_CASE("a follower passes a client's bytes to the same port of the leader, and the replies back") {
+  for (const std::uint32_t port : {native_port, http_port}) {
+    Cluster cluster;
+    const io::ConnectionId client = cluster[2].connect(port, "request");
+    cluster.run_for(20 * ms);
+    CHECK(cluster[2].served.empty());
+    CHECK(cluster[1].only_served().port == port);
+    CHECK(cluster[1].only_served().input == "request");
+
+    const std::string reply = "reply";
+    cluster[1].reply(reply);
+    cluster.run_for(ms);
+    cluster[1].forwarder.close(cluster[1].served.begin()->first);
+    cluster.run_for(20 * ms);
+    CHECK(cluster[2].network.client_reads(client) == "reply");
+    CHECK_FALSE(cluster[2].network.is_open(client));
+    CHECK(cluster[2].forwarder.connections() == 0);
+  }
+}
+
+TEST_CASE("the leader believes a client's address only if the header has the right tag") {
+  const ForwardingHeader header{"http", {.local = {"10.0.0.2", 8080}, .remote = {"192.0.2.7", 0}}};
+  Cluster cluster;
+  cluster[1].network.set_chunk_bytes(3);
+
+  const io::ConnectionId forged = cluster[1].connect(native_port, header.encode({2, 7}) + "request");
+  const io::ConnectionId endless = cluster[1].connect(native_port, "LOCKSTEP-FORWARD/1 " + std::string(300, 'a'));
+  cluster[1].connect(native_port, header.encode({1, 7}) + "request");
+  cluster.run_for(200 * ms);
+
+  CHECK_FALSE(cluster[1].network.is_open(forged));
+  CHECK_FALSE(cluster[1].network.is_open(endless));
+  CHECK(cluster[1].only_served().client_host == "192.0.2.7");
+  CHECK(cluster[1].only_served().input == "request");
+}
+
+TEST_CASE("a connection waits while the leader is down, and then reaches only its successor") {
+  for (const std::uint32_t successor : {2U, 3U}) {
+    Cluster cluster;
+    cluster.fabric.unplug(1);
+    cluster[2].connect(http_port, "request");
+    cluster.run_for(500 * ms);
+    cluster.elect(0);
+    cluster.run_for(500 * ms);
+    cluster.elect(successor);
+    cluster.run_for(200 * ms);
+
+    CHECK(cluster[successor].only_served().input == "request");
+    CHECK(cluster[5 - successor].served.empty());
+  }
+}
+
+TEST_CASE("without a leader, a follower serves the connection itself") {
+  Cluster cluster;
+  cluster.elect(0);
+  cluster[2].connect(http_port, std::string(100'000, 'a'));
+  cluster.run_for(4900 * ms);
+  CHECK(cluster[2].served.empty());
+
+  cluster.run_for(200 * ms);
+  CHECK(cluster[2].only_served().input.size() == 100'000);
+  CHECK_FALSE(cluster[2].forwarder.take_new_leader());
+
+  cluster.elect(3);
+  cluster.run_for(ms);
+  CHECK(cluster[2].forwarder.take_new_leader());
+}
+
+TEST_CASE("a connection to an unreachable leader closes, and its bytes go nowhere else") {
+  for (const std::uint32_t successor : {0U, 3U}) {
+    Cluster cluster;
+    const io::ConnectionId client = cluster[2].connect(http_port, "request");
+    cluster.run_for(20 * ms);
+    cluster.fabric.unplug(1, /*notify_peers=*/false);
+    cluster.elect(successor);
+    cluster.run_for(successor == 0 ? 5200 * ms : 500 * ms);
+
+    CHECK_FALSE(cluster[2].network.is_open(client));
+    CHECK(cluster[2].served.empty());
+    CHECK(cluster[3].served.empty());
+  }
+}
+
+TEST_CASE("two members that take each other for the leader do not forward in a circle") {
+  Cluster cluster;
+  cluster[1].leadership.sequencing = false;
+  cluster[1].leadership.leader = 2;
+  const io::ConnectionId client = cluster[2].connect(http_port, "request");
+  cluster.run_for(1000 * ms);
+  CHECK(cluster[1].forwarder.connections() == 1);
+  CHECK(cluster[2].forwarder.connections() == 1);
+
+  cluster.run_for(5000 * ms);
+  CHECK_FALSE(cluster[2].network.is_open(client));
+}
+
+TEST_CASE("a follower serves its clients itself if the leader does not accept forwarded connections") {
+  Cluster cluster;
+  cluster[2].leadership.members.set({.id = 1, .native = address_of(1)});
+  cluster[2].connect(http_port, "request");
+  cluster.run_for(20 * ms);
+  CHECK(cluster[2].only_served().input == "request");
+}
+
+TEST_CASE("a follower stops reading a client whom the leader does not read") {
+  Cluster cluster;
+  cluster.fabric.set_window_bytes(4096);
+  cluster[2].network.set_chunk_bytes(4096);
+  const io::ConnectionId client = cluster[2].connect(http_port, "a");
+  cluster.run_for(20 * ms);
+  cluster[1].forwarder.pause(cluster[1].served.begin()->first);
+
+  cluster[2].network.client_sends(client, std::string(200'000, 'a'));
+  cluster.run_for(100 * ms);
+  CHECK(cluster[2].network.is_paused(client));
+
+  cluster[1].forwarder.resume(cluster[1].served.begin()->first);
+  cluster.run_for(500 * ms);
+  CHECK(cluster[1].only_served().input.size() == 200'001);
+}
+
+TEST_CASE("a follower disconnects a client that reads nothing, or that holds too much memory") {
+  for (const std::size_t reply_bytes : {100U, 200'000U}) {
+    Cluster cluster({.send_timeout_ns = 1000 * ms, .max_memory_bytes = 50'000});
+    const io::ConnectionId client = cluster[2].connect(http_port, "request");
+    cluster.run_for(20 * ms);
+    const io::ConnectionId other = cluster[2].connect(http_port, "request");
+    cluster[2].network.set_reading(client, false);
+
+    const std::string reply(reply_bytes, 'a');
+    cluster[1].reply(reply);
+    cluster.run_for(reply_bytes == 100 ? 1200 * ms : 20 * ms);
+    CHECK_FALSE(cluster[2].network.is_open(client));
+    CHECK(cluster[2].network.is_open(other));
+  }
+}
+
+TEST_CASE("silent connections to the leader do not keep a forwarded one out") {
+  Cluster cluster({.max_connections = 300});
+  for (int i = 0; i != 1000; ++i) cluster[1].connect(native_port, "");
+  cluster.run_for(ms);
+  cluster[2].connect(http_port, "request");
+  cluster.run_for(20 * ms);
+
+  std::vector<std::string> inputs;
+  for (const auto& [id, served] : cluster[1].served)
+    if (served.port == http_port) inputs.push_back(served.input);
+  CHECK(inputs == std::vector<std::string>{"request"});
+}
+
+}  // namespace lockstep::forwarder_test

@@ -211,7 +211,7 @@ Result<std::vector<Gap>> GapSearch::run() {
     open_gap(next, "all blocks of the segment are lost");
   if (gaps_.empty() && !open_) check_uncommitted_suffix();
   if (open_) {
-    const std::uint64_t after_gap = segment_.scan_after().highest_index;
+    const std::uint64_t after_gap = ids.empty() ? 0 : segment_.scan_after().highest_index;
     open_->last_index = std::max({known_durable(hard_state_), after_gap, open_->before.index + 1});
     gaps_.push_back(*open_);
   }

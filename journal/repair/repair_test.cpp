@@ -101,6 +101,17 @@ TEST_CASE("a member reports a corrupt batch as a gap and repairs it with a peer'
   CHECK(std::ranges::equal(before, journal.disk.bytes(segment_path(2) + ".bad")));
 }
 
+TEST_CASE("a journal that has lost all of its segments has one gap") {
+  JournalFixture journal;
+  const auto files = must(list_journal(journal.disk, directory));
+  for (const std::uint64_t id : files.segments) REQUIRE(journal.disk.remove(segment_path(id)));
+
+  const auto gaps = must(find_gaps(journal.disk, directory));
+  REQUIRE(gaps.size() == 1);
+  CHECK(gaps.front().before.index == 0);
+  CHECK(gaps.front().cause == "the segment is missing");
+}
+
 TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readable sectors") {
   JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/forwarder.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <atomic>
 #include <iterator>
@@ -19,6 +21,7 @@ constexpr std::int64_t check_interval_ns = 100'000'000;
 constexpr std::int64_t waiting_check_interval_ns = 10'000'000;
 constexpr std::int64_t retry_interval_ns = 50'000'000;
 constexpr std::int64_t connect_timeout_ns = 1'000'000'000;
+constexpr std::int64_t warning_interval_ns = 60'000'000'000;
 /// The time for the last replies on a connection that must close.
 constexpr std::int64_t grace_ns = 250'000'000;
 
@@ -43,7 +46,7 @@ Result<io::Endpoint> Forwarder::listen(const io::Endpoint& at) {
 
 void Forwarder::stop_listening() {
   network_.stop_listening();
-  for (Link& link : links_) link.close_at_ns = std::min(link.close_at_ns, now_.steady_ns + grace_ns);
+  for (Link& link : links_) close_soon(link);
 }
 
 io::Endpoints Forwarder::endpoints(io::ConnectionId id) {
@@ -76,7 +79,7 @@ void Forwarder::follow_leader() {
 
   leader_ = leader;
   is_sequencing_ = is_sequencing;
-  leader_host_.reset();
+  if (leader_host_) leader_host_->refresh();
   find_route();
   next_check_ns_ = 0;
 }
@@ -140,14 +143,17 @@ void Forwarder::accept(const io::NetworkEvent& event) {
 
   wants_poll_ = true;
   find_route();  // A leader that has restarted has a new key.
+  const std::string source = address_group(network_.endpoints(event.connection).remote.host);
   if (links_.size() >= options_.max_connections) {
-    // The perimeter has a policy for too many connections. On a follower, the leader applies it.
-    if (route_ == Route::to_leader) return network_.close(event.connection);
-    return events_.push_back(event);
+    if (route_ != Route::to_leader) return events_.push_back(event);  // The perimeter applies its own limit.
+    if (!make_room_for(source)) return network_.close(event.connection);
   }
 
+  Sources::value_type& count = *sources_.try_emplace(source).first;
+  ++count.second;
   links_.push_back({.client = {.id = event.connection},
                     .listener = event.listener,
+                    .source = &count,
                     .wait_until_ns = now_.steady_ns + options_.max_wait_ns});
   const auto link = std::prev(links_.end());
   by_socket_.emplace(event.connection, link);
@@ -159,6 +165,21 @@ void Forwarder::accept(const io::NetworkEvent& event) {
   const auto oldest = by_socket_.find(newest_.front());
   newest_.pop_front();
   if (oldest != by_socket_.end() && oldest->second->stage == Stage::identifying) dispatch(oldest->second);
+}
+
+/// Closes the newest link of the source that has the most. Returns false if `source` would then have more than that
+/// one.
+bool Forwarder::make_room_for(const std::string& source) {
+  Link* victim = nullptr;
+  for (Link& link : links_)
+    if (link.client.is_open() && (victim == nullptr || link.source->second >= victim->source->second)) victim = &link;
+
+  const auto own = sources_.find(source);
+  const std::size_t own_links = own != sources_.end() ? own->second : 0;
+  if (victim == nullptr || victim->source->second <= own_links + 1) return false;
+
+  close(*victim);
+  return true;
 }
 
 void Forwarder::on_received(LinkRef link, bool is_from_client, std::span<const std::byte> bytes) {
@@ -204,11 +225,12 @@ void Forwarder::identify(LinkRef link) {
   const auto listener = std::ranges::find_if(
       listeners_, [&](const Listener& each) { return header && !each.is_local && each.protocol == header->protocol; });
   if (listener == listeners_.end()) {
-    if (header)
-      log(LogLevel::warning, "node",
-          "a follower forwarded a client of the protocol {}, which this member does not serve; enable the same client "
-          "ports on all members",
-          header->protocol);
+    warn(header ? fmt::format("a follower forwarded a client of the protocol {}, which this member does not serve; "
+                              "enable the same client ports on all members",
+                              header->protocol)
+                : fmt::format("closed a forwarded connection from {}, because its header is not for this member; "
+                              "that is normal just after a restart",
+                              link->source->first));
     input.clear();
     return close(*link);
   }
@@ -227,7 +249,11 @@ void Forwarder::dispatch(LinkRef link) {
 
   if (now_.steady_ns >= link->wait_until_ns) {
     // Without a leader, this member can explain that, and can serve stale reads.
-    return route_ == Route::unknown ? serve_here(link) : close(*link);
+    if (route_ == Route::unknown) return serve_here(link);
+    if (!link->origin)
+      warn(fmt::format("cannot forward clients to node {} at {}:{}; check that this member can reach that port",
+                       leader_, leader_host_->host(), leader_port_));
+    return close(*link);
   }
 
   if (route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns) connect_to_leader(link);
@@ -287,8 +313,8 @@ void Forwarder::copy(Link& link) {
     send_queued(link.leader, link.client);
   }
 
-  pause_if_full(link.client, link.leader);
-  pause_if_full(link.leader, link.client);
+  set_paused(link.client, link.leader.queued.size() >= max_queued_bytes || link.close_at_ns != INT64_MAX);
+  set_paused(link.leader, link.client.queued.size() >= max_queued_bytes);
   measure(link);
 }
 
@@ -305,14 +331,13 @@ void Forwarder::send_queued(Socket& from, Socket& to) {
   network_.send(to.id, bytes_of(to.sending));
 }
 
-void Forwarder::pause_if_full(Socket& from, const Socket& to) {
-  const bool is_full = to.queued.size() >= max_queued_bytes;
-  if (!from.is_open() || std::exchange(from.is_paused, is_full) == is_full) return;
+void Forwarder::set_paused(Socket& socket, bool is_paused) {
+  if (!socket.is_open() || std::exchange(socket.is_paused, is_paused) == is_paused) return;
 
-  if (is_full)
-    network_.pause(from.id);
+  if (is_paused)
+    network_.pause(socket.id);
   else
-    network_.resume(from.id);
+    network_.resume(socket.id);
 }
 
 void Forwarder::measure(Link& link) {
@@ -360,10 +385,16 @@ void Forwarder::check(LinkRef link) {
       return;
     case Stage::forwarding:
       if (has_leader) link->leader_seen_ns = now_ns;
-      if (!has_leader && leader_ != 0) link->close_at_ns = std::min(link->close_at_ns, now_ns + grace_ns);
+      if (!has_leader && leader_ != 0) close_soon(*link);
       if (!has_leader && now_ns >= link->leader_seen_ns + options_.max_wait_ns) close(*link);
       return;
   }
+}
+
+/// Takes no more requests, but lets the replies to the earlier ones through.
+void Forwarder::close_soon(Link& link) {
+  link.close_at_ns = std::min(link.close_at_ns, now_.steady_ns + grace_ns);
+  set_paused(link.client, true);
 }
 
 void Forwarder::close(Socket& socket) {
@@ -381,7 +412,15 @@ void Forwarder::close(Link& link) {
 
 void Forwarder::erase(LinkRef link) {
   memory_bytes_ -= link->memory_bytes;
+  if (--link->source->second == 0) sources_.erase(sources_.find(link->source->first));
   links_.erase(link);
+}
+
+void Forwarder::warn(const std::string& text) {
+  if (now_.steady_ns < next_warning_ns_) return;
+
+  next_warning_ns_ = now_.steady_ns + warning_interval_ns;
+  log(LogLevel::warning, "node", "{}", text);
 }
 
 }  // namespace lockstep

@@ -13,6 +13,7 @@
 /// * A connection waits while no leader accepts it. After Options::max_wait_ns, this member serves it.
 /// * A forwarded connection closes soon after another member becomes the leader. Its client then connects again.
 /// * No connection is forwarded twice.
+/// * At its limit of connections, a follower disconnects the address that has the most.
 ///
 /// Use only on the thread that owns the underlying network.
 
@@ -36,7 +37,7 @@ namespace lockstep {
 
 class Forwarder final : public io::Network {
  public:
-  /// A follower should take this many more connections than the leader, which then chooses whom to disconnect.
+  /// A follower takes this many more connections than the leader, which knows better whom to disconnect.
   static constexpr std::uint32_t spare_connections = 32;
 
   struct Options {
@@ -112,12 +113,16 @@ class Forwarder final : public io::Network {
     forwarding,
   };
 
+  /// The number of links of each address_group().
+  using Sources = std::unordered_map<std::string, std::size_t>;
+
   /// A connection that this member does not serve, or not yet. Its input collects in `leader.queued`.
   struct Link {
     Stage stage = Stage::waiting;
     Socket client = {};
     Socket leader = {};
     std::uint32_t listener = 0;
+    Sources::value_type* source = nullptr;
     std::optional<io::Endpoints> origin = {};  ///< Set if a follower has forwarded the connection.
     std::uint64_t leader_id = 0;               ///< The member to which `leader` connects.
     std::string header = {};                   ///< The ForwardingHeader for that member.
@@ -136,6 +141,7 @@ class Forwarder final : public io::Network {
   void find_route();
   void take(const io::NetworkEvent& event);
   void accept(const io::NetworkEvent& event);
+  [[nodiscard]] bool make_room_for(const std::string& source);
   void on_received(LinkRef link, bool is_from_client, std::span<const std::byte> bytes);
   void on_connected(Link& link);
   void on_closed(LinkRef link, Socket& socket);
@@ -146,14 +152,16 @@ class Forwarder final : public io::Network {
   void serve_here(LinkRef link);
   void copy(Link& link);
   void send_queued(Socket& from, Socket& to);
-  void pause_if_full(Socket& from, const Socket& to);
+  void set_paused(Socket& socket, bool is_paused);
   void measure(Link& link);
   void close_largest();
   void check_all();
   void check(LinkRef link);
+  void close_soon(Link& link);
   void close(Socket& socket);
   void close(Link& link);
   void erase(LinkRef link);
+  void warn(const std::string& text);
 
   io::Network& network_;
   const Now& now_;
@@ -171,10 +179,12 @@ class Forwarder final : public io::Network {
 
   std::list<Link> links_;  ///< A list, because sends in flight point into its elements.
   std::unordered_map<io::ConnectionId, LinkRef> by_socket_;
+  Sources sources_;
   std::deque<io::ConnectionId> newest_;  ///< The latest connections to the native port, oldest first.
   std::unordered_map<io::ConnectionId, io::Endpoints> origins_;  ///< Of the forwarded connections that are served here.
   std::size_t memory_bytes_ = 0;
   std::int64_t next_check_ns_ = 0;
+  std::int64_t next_warning_ns_ = INT64_MIN;
 
   std::vector<io::NetworkEvent> events_;
   std::deque<std::string> delivered_;  ///< The buffers that entries of events_ point into.

@@ -252,6 +252,35 @@ TEST_CASE("a follower disconnects a client that reads nothing, or that holds too
   }
 }
 
+TEST_CASE("one address cannot keep other clients out of a follower") {
+  Cluster cluster({.max_connections = 10});
+  for (int i = 0; i != 20; ++i) cluster[2].connect(http_port, "flood");
+  cluster.run_for(20 * ms);
+  CHECK(cluster[1].served.size() == 10);
+
+  cluster[2].network.set_client_host("192.0.2.7");
+  const io::ConnectionId client = cluster[2].connect(http_port, "request");
+  cluster.run_for(20 * ms);
+  CHECK(cluster[2].network.is_open(client));
+  CHECK(cluster[2].forwarder.connections() == 10);
+  CHECK(cluster[1].served.rbegin()->second.client_host == "192.0.2.7");
+}
+
+TEST_CASE("a stopping follower passes on replies, but no new requests") {
+  Cluster cluster;
+  const io::ConnectionId client = cluster[2].connect(http_port, "first");
+  cluster.run_for(20 * ms);
+  cluster[2].forwarder.stop_listening();
+
+  const std::string reply = "reply";
+  cluster[1].reply(reply);
+  cluster[2].network.client_sends(client, "second");
+  cluster.run_for(500 * ms);
+  CHECK(cluster[2].network.client_reads(client) == "reply");
+  CHECK(cluster[1].only_served().input == "first");
+  CHECK(cluster[2].forwarder.connections() == 0);
+}
+
 TEST_CASE("silent connections to the leader do not keep a forwarded one out") {
   Cluster cluster({.max_connections = 300});
   for (int i = 0; i != 1000; ++i) cluster[1].connect(native_port, "");

@@ -39,6 +39,8 @@ class FakeNetwork final : public io::Network {
   /// Returns and clears the bytes that the client has received.
   [[nodiscard]] std::string client_reads(io::ConnectionId id);
   void client_closes(io::ConnectionId id);
+  /// Sets the remote address that endpoints() reports for all connections.
+  void set_client_host(std::string host) { client_host_ = std::move(host); }
   /// Sets the maximum size of a `received` event.
   void set_chunk_bytes(std::size_t bytes) { chunk_bytes_ = bytes; }
   /// While `reading` is false, sends to the client do not complete.
@@ -67,6 +69,7 @@ class FakeNetwork final : public io::Network {
   void pause(io::ConnectionId id) override;
   void resume(io::ConnectionId id) override;
   void close(io::ConnectionId id) override;
+  io::Endpoints endpoints(io::ConnectionId) override { return {{}, {.host = client_host_}}; }
   int socket_of(io::ConnectionId) override { return get_socket_ ? get_socket_() : -1; }
 
  private:
@@ -89,6 +92,7 @@ class FakeNetwork final : public io::Network {
   std::size_t chunk_bytes_ = SIZE_MAX;
   std::uint64_t generation_ = 0;
   bool listening_ = true;
+  std::string client_host_ = io::Endpoint{}.host;
   std::function<int()> get_socket_;
 };
 

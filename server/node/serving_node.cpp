@@ -20,6 +20,7 @@
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_reporter.hpp"
+#include "runtime/io/sockets.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/admin/health_monitor.hpp"
@@ -293,7 +294,16 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
   MemberAddresses own = client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
                                          endpoints_[ClientPort::http], admin_endpoint());
-  if (may_forward(config_)) own.forwarding_key = forwarding_key_;
+  const auto is_local = [](std::string_view address) {
+    return is_loopback(parse_endpoint(std::string(address)).value_or(io::Endpoint{}));
+  };
+  const bool is_reachable = !is_local(own.native) || is_local(member_.peer_address());
+  if (may_forward(config_) && config_.forward && !is_reachable)
+    return fail(ErrorCode::usage, fmt::format("[clients] forward needs a native port that the other members can reach, "
+                                              "but {} is on loopback; change [node] listen",
+                                              own.native));
+
+  if (may_forward(config_) && is_reachable) own.forwarding_key = forwarding_key_;
   own.always_forwards = config_.forward;
   member_.leadership().members.set(std::move(own));
   return {};

@@ -14,7 +14,8 @@ using namespace lockstep::testing;
 void found_behind_one_address(SimulatedMembers& members, std::uint64_t seed) {
   members.before_starts([&members](NodeConfig& config) {
     config.forward = true;
-    config.listen = fmt::format("127.0.0.{}:7070", config.cluster_node);
+    config.listen = fmt::format("10.0.0.{}:7070", config.cluster_node);
+    config.allow_anonymous = true;
     config.perimeters = 1;  // Only the first thread's network reaches the other members.
     members.fabric().add_native_port(static_cast<std::uint32_t>(config.cluster_node - 1), config.listen);
   });

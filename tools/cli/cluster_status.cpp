@@ -37,10 +37,9 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
                                     status.fenced->reason.empty() ? "has diverged" : status.fenced->reason));
   if (status.halted)
     row.notes.push_back(
-        fmt::format("HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep "
-                    "recover skip {} "
-                    "--admin {}. Or fix the program, stop the member and run: lockstep recover unfence --data {}",
-                    status.halted->description, status.halted->invocation, row.admin, status.data));
+        fmt::format("HALTED before {}, which crashes the program; the member stores the log and votes. "
+                    "Run: lockstep recover skip {} --admin {}. Or start a build that fixes the handler",
+                    status.halted->description, status.halted->invocation, row.admin));
   if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
   if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
   if (row.is_memory_full) row.notes.emplace_back("its memory is full");
@@ -132,9 +131,8 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
     row.node = known.node;
     row.address = known.address;
     row.role = known.role;
-    row.error = Error{ErrorCode::incomplete,
-                      known.admin.empty() ? "unreachable, or not listed in --admin"
-                                          : fmt::format("unreachable at {}, and not listed in --admin", known.admin)};
+    row.error = Error{ErrorCode::incomplete, known.admin.empty() ? "unreachable, or not listed in --admin"
+                                                                 : fmt::format("unreachable at {}", known.admin)};
     summary.rows.push_back(std::move(row));
   }
 }

@@ -80,7 +80,10 @@ class ClusterDiagnosis {
   }
 
   void add_quorum_loss(const Rows& unreachable) {
-    const auto log_end = [](const ClusterRow& row) { return std::tuple(!row.error, row.last_batch); };
+    // A former leader may have the longest log, although it lacks what its successor has committed.
+    const auto log_end = [](const ClusterRow& row) {
+      return std::tuple(!row.error, row.committed_batch, row.last_batch);
+    };
     const ClusterRow& survivor = *std::ranges::max_element(cluster_.rows, {}, log_end);
 
     std::vector<std::string> missing;
@@ -127,9 +130,10 @@ class ClusterDiagnosis {
       return fmt::format("{} is fenced: it {}", member_name(*row), row->status.fenced.value().reason);
     };
     const auto executes = [](const ClusterRow& row) { return !row.error && !row.fenced_at; };
-    const std::string find_cause =
-        fmt::format("find the cause with `replay bisect` on the directories bundle-* of two members, such as in {}",
-                    rows.front()->status.data);
+    const std::string find_cause = fmt::format(
+        "to find the cause, run your application with `replay bisect A B`; A and B are the directories "
+        "bundle-* of two members, such as in {}",
+        rows.front()->status.data);
 
     Fault fault{"fenced", join(rows, "; ", describe), {}, unfence_risk};
     if (std::ranges::any_of(cluster_.rows, executes)) {
@@ -152,7 +156,7 @@ class ClusterDiagnosis {
          fmt::format("{} crashes the program, which has halted {}", halt.description, join(rows, " and ", name)),
          {"to continue without that invocation, run: " + command("recover skip " + halt.invocation),
           "or start the members with a build that fixes the handler; their logs have its backtrace",
-          "or remove an outside cause, stop each halted member, and run: " +
+          "or remove an outside cause, stop each halted member, and run on its directory: " +
               next_command("recover unfence", status.data)},
          skip_risk});
   }
@@ -162,8 +166,10 @@ class ClusterDiagnosis {
     std::vector<std::string> remedies{
         "check that it runs, and that this host can reach its admin port",
         fmt::format("if it does not start, read its log, and run on its host: {} recover --data DIR", program)};
+    if (most_advanced_member() == nullptr)
+      remedies.emplace_back("to learn the state of the cluster, run this command with the address of another member");
     if (row.node != 0 && cluster_.leader != 0) {
-      remedies.push_back("if its data is lost, start an empty node with a new ID, and run: " +
+      remedies.push_back("if its data is lost, start an empty node with a new ID and [cluster] join = true, and run: " +
                          command("cluster add ID HOST:PORT"));
       remedies.push_back("then remove the lost member: " + command(fmt::format("cluster remove {}", row.node)));
     }
@@ -190,7 +196,8 @@ class ClusterDiagnosis {
     switch (condition) {
       case Condition::unreachable:
         return {"", fmt::format("{} does not answer: {}", name, row.error.value().message), remedies_for_silence(row),
-                "nothing, while a majority of the members keeps its data"};
+                most_advanced_member() != nullptr ? "nothing, while a majority of the members keeps its data"
+                                                  : "unknown, because no member has answered"};
       case Condition::failed:
         return {"",
                 fmt::format("{} has failed: {}", name, status.failure.value_or("")),
@@ -303,12 +310,14 @@ bool is_skipped(Disk& disk, const std::string& data, const InvocationId& id) {
 
 Fault corrupt_journal_fault(const JournalInfo& journal, const std::string& data) {
   const auto is_tail = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
-  const std::string description =
-      join(journal.findings, "; ", [](const Finding& finding) { return describe(finding); });
+  std::vector<Finding> serious = journal.findings;
+  std::erase_if(serious, [](const Finding& finding) { return finding.tail == TailClass::torn; });
+  const std::string description = join(serious.empty() ? journal.findings : serious, "; ",
+                                       [](const Finding& finding) { return describe(finding); });
   if (journal.hard_state.is_member())
     return {"corrupt_journal",
             description,
-            {"start the member, which fetches what it lacks from its peers",
+            {"start or restart the member, which fetches what it lacks from its peers",
              "if it does not start, run: " + next_command("recover journal", data),
              "if that fails too, replace the member"},
             "nothing, while a majority of the members keeps its data"};
@@ -332,9 +341,12 @@ std::vector<Fault> diagnose(const ClusterReport& cluster, const std::vector<std:
 }
 
 Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data) {
-  LOCKSTEP_TRY(require_journal(disk, data));
-  std::vector<Fault> faults;
+  if (const Result<void> found = require_journal(disk, data); !found)
+    return fail(found.error().code, found.error().message +
+                                        "; if the data is lost, replace a member, or restore a "
+                                        "standalone node from its backup");
 
+  std::vector<Fault> faults;
   const auto fence = cluster::read_fence(disk, data);
   if (!fence && fence.error().code != ErrorCode::incompatible) return std::unexpected(fence.error());
   if (!fence)

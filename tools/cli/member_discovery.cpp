@@ -73,6 +73,12 @@ class MemberSearch {
 
     const Statuses answers = read_statuses(candidates_, discovery_);
     for (std::size_t i = 0; i != candidates_.size(); ++i) consider(candidates_[i], answers[i]);
+
+    // A member that has answered at one address may be silent at another.
+    const auto is_missing = [this](const NodeStatus::Member& member) { return !reached_.contains(member.node); };
+    if (discovery_.silent == SilentMembers::keep && std::ranges::any_of(view_.members, is_missing))
+      for (std::size_t i = 0; i != candidates_.size(); ++i)
+        if (!answers[i]) members_.push_back(candidates_[i]);
     return std::move(members_);
   }
 
@@ -97,7 +103,6 @@ class MemberSearch {
   }
 
   void consider(const AdminAddress& at, const std::optional<NodeStatus>& status) {
-    if (!status && discovery_.silent == SilentMembers::keep) members_.push_back(at);
     if (!status || !is_member_of(view_, status->cluster)) return;
 
     const std::uint64_t node = status->cluster.node;

@@ -47,6 +47,12 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
     if (conditions.empty() || needs_operator(conditions.front())) continue;
     found.notes.push_back(fmt::format("node {} is {}", row.node, state_text(conditions)));
   }
+
+  const auto is_member = [](const ClusterRow& row) { return !row.error && !row.status.cluster.peers.empty(); };
+  if (cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
+    found.notes.push_back(fmt::format("the cluster has {}, so it survives no failure; to add a member, run: {}",
+                                      pluralize(cluster.voters, "voter"),
+                                      admin_command("cluster add ID HOST:PORT", options.admins)));
   if (found.faults.empty() && !found.is_settled)
     found.notes.push_back(
         fmt::format("{}; run this command again in a moment, and read the members' logs if it lasts", cluster.reason));

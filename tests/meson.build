@@ -115,6 +115,7 @@ if not get_option('unit_only')
   subdir('end_to_end')
   subdir('faults')
   subdir('golden')
+  subdir('kubernetes')
   subdir('one_file')
   subdir('vm')
 endif

@@ -28,6 +28,7 @@ STAGE_OF_SUITE = {
     "campaign": "campaigns",
     "fuzz": "fuzz",
     "vm": "vm",
+    "kubernetes": "kubernetes",
 }
 SUITES = set(STAGE_OF_SUITE)
 
@@ -45,6 +46,7 @@ NEEDS = {
     "ffi": "go_and_java",
     "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",
     "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
+    "kubernetes": "kubernetes",
     "libfaketime": "clock golden personal_data",
     "libraries": "libraries",
     "mount": "addresses backup cluster_rounds_bank cluster_rounds_kv full_disk health poison power_cut",

@@ -45,6 +45,7 @@ NEEDED_BY = {
     "benchmarks": f"{SDK} *.hpp bench/* !*_test.cpp",
     "includes": "tools/lint/*",  # Also each header whose includes have changed.
     "vm": "runtime/io/* server/host/* deploy/* tools/install/* tests/vm/*",
+    "kubernetes": "deploy/container/* deploy/kubernetes/* deploy/README.md tests/kubernetes/*",
     "fresh": "packages.list",
 }
 

@@ -16,6 +16,7 @@ data:
     listen = "0.0.0.0:8080"
 
     [clients]
+    forward = true
     credentials = "/etc/bank/secrets/credentials"
     certificate = "/etc/bank/tls/tls.crt"
     certificate_key = "/etc/bank/tls/tls.key"
@@ -38,7 +39,7 @@ data:
     [log]
     format = "json"
 ---
-# Gives each member the name bank-ID.bank.NAMESPACE.svc. Clients connect to any member and then find the leader.
+# Gives each member the name bank-ID.bank.NAMESPACE.svc.
 apiVersion: v1
 kind: Service
 metadata:
@@ -56,6 +57,19 @@ spec:
     - {name: admin, port: 9001}
     - {name: monitoring, port: 9100}
 ---
+# The address for clients. Each member forwards them to the leader. For clients outside the cluster, add
+# `type: LoadBalancer` and `externalTrafficPolicy: Local`, which keeps their addresses.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-clients
+spec:
+  selector: {app.kubernetes.io/name: bank}
+  ports:
+    - {name: native, port: 7070}
+    - {name: http, port: 8080}
+---
+# A drain or a rollout takes a member only while all others count toward the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -86,14 +100,14 @@ metadata:
   name: bank
 spec:
   serviceName: bank
-  # Changing this number does not change the Raft membership. See docs/guides/operations.md#add-or-replace-a-member.
+  # Changing this number does not change the Raft membership. See deploy/README.md#grow-to-five-members.
   replicas: 3
   # The number in a pod's name is its node ID.
   ordinals: {start: 1}
   # No member becomes ready alone, so the pods must start together.
   podManagementPolicy: Parallel
-  # Gives a restarted member time to catch up before a rolling update stops the next one.
-  minReadySeconds: 30
+  # A RollingUpdate ignores the PodDisruptionBudget, and can end the quorum. The Job in rollout.yaml replaces the pods.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: bank}
   template:
@@ -125,6 +139,8 @@ spec:
           # or replace a member. Without it, such a member fails to start, so lost volumes never form a second cluster.
           envFrom:
             - configMapRef: {name: bank-first-start, optional: true}
+            # After a restore, this ConfigMap has the cluster's new name.
+            - configMapRef: {name: bank-restored, optional: true}
           env:
             - name: NAMESPACE
               valueFrom:
@@ -157,10 +173,12 @@ spec:
             httpGet: {path: /livez, port: monitoring}
             timeoutSeconds: 5
             failureThreshold: 6
+          # A fenced member is ready, because it votes and forwards clients. An election does not outlast the threshold.
           readinessProbe:
-            httpGet: {path: /readyz, port: monitoring}
-            periodSeconds: 5
+            httpGet: {path: /quorumz, port: monitoring}
+            periodSeconds: 2
             timeoutSeconds: 5
+            failureThreshold: 5
           # The node sizes its buffers by the memory limit. The state and, during an upgrade, its copies must also fit.
           resources:
             requests: {cpu: "2", memory: 2Gi}

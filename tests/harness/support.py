@@ -6,6 +6,7 @@ import ctypes
 import glob
 import json
 import os
+import re
 import signal
 import struct
 import tempfile
@@ -17,6 +18,7 @@ from journal_reader import digest, stored_offset
 
 from cluster import write_config
 from node import Node, Process, Redis, capture, run
+from programs import root
 
 # Use the smallest segments. Every start preallocates segments, which causes most of a test's disk traffic.
 node_settings = {"journal.segment_bytes": 16 << 20}
@@ -83,6 +85,14 @@ def threads(node):
 def thread_named(node, name):
     """Returns the lowest ID of a thread with this name, or None. A new thread starts with the name of its creator."""
     return min((thread for thread, each in threads(node).items() if each == name), default=None)
+
+
+def readme_commands(heading):
+    """Returns the commands in a section of deploy/README.md."""
+    section = (root / "deploy/README.md").read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    commands = re.findall(r"(?m)^    (\S.*)", section.replace("\\\n", ""))
+    assert commands
+    return commands
 
 
 def write_certificate(path, name, *options):

@@ -18,6 +18,7 @@ import yaml
 from cluster import Loopback
 from node import Process, capture, run, timeout_s, wait_until
 from programs import bank, lockstep, root
+from support import readme_commands
 
 deploy = root / "deploy"
 objects = {each["kind"]: each for each in yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())}
@@ -26,12 +27,6 @@ pod = stateful_set["template"]["spec"]
 (container,) = pod["containers"]
 ports = {port["name"]: port["containerPort"] for port in container["ports"]}
 small_node = {"LOCKSTEP_JOURNAL_SEGMENT_BYTES": str(16 << 20)}
-
-
-def readme_commands(heading):
-    """Returns the commands in a section of deploy/README.md."""
-    section = (deploy / "README.md").read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
-    return re.findall(r"(?m)^    (\S.*)", section.replace("\\\n", ""))
 
 
 class Kubernetes(contextlib.ExitStack):
@@ -110,7 +105,7 @@ class Kubernetes(contextlib.ExitStack):
             case "apply", "-f", "deploy/kubernetes/bank.yaml":
                 for ordinal in self.ordinals:
                     self.start(ordinal)
-            case "rollout", "status", "statefulset/bank":
+            case "wait", "--for=jsonpath={.status.readyReplicas}=3", "statefulset/bank", *_:
                 for ordinal in self.ordinals:
                     self.wait_for_probe(ordinal, "readinessProbe")
             case "delete", claim, name if claim == f"pvc/data-{name.removeprefix('pod/')}":
@@ -130,9 +125,7 @@ class Kubernetes(contextlib.ExitStack):
                 raise AssertionError(f"the test does not know `kubectl {' '.join(words)}`")
 
     def follow(self, heading):
-        commands = readme_commands(heading)
-        assert commands
-        for command in commands:
+        for command in readme_commands(heading):
             if command.startswith("kubectl "):
                 self.kubectl(*shlex.split(command)[1:])
             else:

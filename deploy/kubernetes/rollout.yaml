@@ -1,0 +1,164 @@
+# Brings the cluster in bank.yaml to that file's pod template, and then to the release of the image.
+# See deploy/README.md#roll-out-a-change. Start it with: kubectl replace --force -f rollout.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: bank-rollout
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: bank-rollout
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [bank], verbs: [get]}
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [pods], resourceNames: [bank-1, bank-2, bank-3, bank-4, bank-5], verbs: [delete]}
+  - {apiGroups: [""], resources: [pods/eviction], resourceNames: [bank-1, bank-2, bank-3, bank-4, bank-5], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: bank-rollout
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bank-rollout}
+subjects:
+  - {kind: ServiceAccount, name: bank-rollout}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: bank-rollout
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: bank}
+  ingress:
+    - ports: [{port: admin}]
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: bank-rollout}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: bank-rollout
+data:
+  # Chooses the next step from the StatefulSet ($set) and the list of its pods.
+  next_step.jq: |
+    def is_ready: .metadata.deletionTimestamp == null and any(.status.conditions[]?; .type == "Ready" and .status == "True");
+    def is_running: any(.status.containerStatuses[]?; .state.running);
+    def is_failing: (is_ready | not) and any(.status.containerStatuses[]?; .restartCount > 0 or (.state.running | not));
+    def is_old: .metadata.labels["controller-revision-hash"] != $set.status.updateRevision;
+
+    ([.items[] | select(is_ready)] | length) as $ready
+    | [.items[] | select(is_old and .metadata.deletionTimestamp == null)] as $old
+    | [.items[] | select((is_old | not) and is_failing)] as $failing
+    # A pod that is not ready can go if it has no vote, or if its vote does not decide whether there is a quorum.
+    | [$old[] | select((is_ready | not) and ((is_running | not) or $ready == 0 or 2 * $ready > $set.spec.replicas))] as $sick
+    | if $set.status.observedGeneration != $set.metadata.generation then "wait the StatefulSet has changed"
+      elif $failing != [] then "wait \($failing[0].metadata.name) does not run with the new template yet"
+      elif $sick != [] then "delete \($sick[0].metadata.name)"
+      elif $ready < $set.spec.replicas then "wait only \($ready) of \($set.spec.replicas) members are ready"
+      elif $old != [] then "evict \($old[-1].metadata.name)"
+      else "finish" end
+  rollout.sh: |
+    set -euo pipefail
+    account=/var/run/secrets/kubernetes.io/serviceaccount
+    echo "Authorization: Bearer $(<$account/token)" >/tmp/header
+    pods=api/v1/namespaces/$NAMESPACE/pods
+
+    api() {
+      curl --silent --show-error --fail --max-time 30 --cacert $account/ca.crt --header @/tmp/header \
+        "https://kubernetes.default.svc/$1" "${@:2}"
+    }
+
+    next_step() {
+      local set
+      set=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank") &&
+        api "$pods?labelSelector=app.kubernetes.io/name=bank" |
+        jq --raw-output --argjson set "$set" --from-file /etc/rollout/next_step.jq
+    }
+
+    wanted=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank" | jq -r '.spec.template.spec.containers[0].image')
+    own=$(api "$pods?fieldSelector=metadata.name=$HOSTNAME" | jq -r '.items[0].spec.containers[0].image')
+    if [[ $own != "$wanted" ]]; then
+      echo "the Job has the image $own, but the StatefulSet has $wanted; set the same image in both" >&2
+      exit 2
+    fi
+
+    last=
+    while step=$(next_step || echo "wait the API server does not answer"); [[ $step != finish ]]; do
+      [[ $step == "$last" ]] || echo "${step/#wait /waiting: }"
+      last=$step
+      name=${step#* }
+
+      # A refused request is tried again. The PodDisruptionBudget refuses an eviction during a drain.
+      case $step in
+        delete*) api "$pods/$name" --request DELETE --output /dev/null || true ;;
+        evict*) api "$pods/$name/eviction" --output /dev/null \
+          --json "{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$name\"}}" || true ;;
+      esac
+      sleep 2
+    done
+
+    executable=$(readlink /usr/local/bin/app)
+    exec lockstep upgrade "${executable##*-}"
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: bank-rollout
+spec:
+  # Each step is safe to repeat.
+  backoffLimit: 3
+  activeDeadlineSeconds: 3600
+  podFailurePolicy:
+    rules:
+      # A wrong image, or a release that cannot take over the data.
+      - {action: FailJob, onExitCodes: {operator: In, values: [1, 2, 4]}}
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: bank-rollout}
+    spec:
+      serviceAccountName: bank-rollout
+      restartPolicy: Never
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 1
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: rollout
+          image: bank:1  # The same image as in bank.yaml.
+          command: [bash, /etc/rollout/rollout.sh]
+          env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - {name: LOCKSTEP_ADMIN, value: "https://bank-1.bank.$(NAMESPACE).svc:9001"}
+            - {name: LOCKSTEP_ADMIN_CA_FILE, value: /etc/bank/ca.crt}
+            - {name: LOCKSTEP_ADMIN_TOKEN_FILE, value: /etc/bank/token}
+          resources:
+            requests: {cpu: 100m, memory: 64Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: script, mountPath: /etc/rollout, readOnly: true}
+            - {name: secrets, mountPath: /etc/bank, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: script
+          configMap: {name: bank-rollout}
+        # 288 is the mode 0440.
+        - name: secrets
+          projected:
+            defaultMode: 288
+            sources:
+              - secret: {name: bank, items: [{key: token, path: token}]}
+              - secret: {name: bank-tls, items: [{key: ca.crt, path: ca.crt}]}
+        - name: tmp
+          emptyDir: {}

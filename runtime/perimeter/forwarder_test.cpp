@@ -59,6 +59,8 @@ struct Member {
     for (const io::NetworkEvent& event : forwarder.poll()) {
       if (event.kind == io::NetworkEventKind::accepted)
         served[event.connection] = {event.listener - 1, forwarder.endpoints(event.connection).remote.host};
+      if (!served.contains(event.connection)) continue;  // The Forwarder has rejected it.
+
       Served& connection = served.at(event.connection);
       connection.input.append(reinterpret_cast<const char*>(event.data.data()), event.data.size());
       connection.is_closed = event.kind == io::NetworkEventKind::closed;

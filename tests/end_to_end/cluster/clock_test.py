@@ -69,6 +69,7 @@ def test_leader_clock_jumps(work, new_cluster):
         )
         fails(5, [], *status, *cluster.admins(), "--strict")
         fails(5, ["the clock of node 1"], lockstep, "cluster", "transfer", "1", "--admin", *cluster.admins())
+        assert "leader" in str(cluster.nodes[0].post("/clock/accept"))
         # The command finds the leader, and does not take the wrong clock of the member that it was given.
         assert "already agrees" in run(lockstep, "recover", "clock", "--admin", cluster.admin(0))
         set_clock(work, "+0")

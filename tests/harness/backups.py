@@ -10,15 +10,16 @@ from support import run_json
 
 
 class BackupRun(Process):
-    """Runs `backup` for the nodes with the admin addresses `admins`."""
+    """Runs `backup` for the nodes with the admin addresses `admins`. `tool` reads the backup, and is `program` by
+    default."""
 
-    def __init__(self, program, admins, location, *options, command=("backup",), **more):
-        self.location = location
+    def __init__(self, program, admins, location, *options, command=("backup",), tool=None, **more):
+        self.tool, self.location = tool or program, location
         super().__init__(program, *command, location, "--admin", ",".join(admins), *options, **more)
 
     def wait_for_seq(self, seq):
         """Waits until the backup can restore up to `seq`."""
-        self.wait(f"the backup has seq {seq}", lambda: restorable_seq(lockstep, self.location) >= seq)
+        self.wait(f"the backup has seq {seq}", lambda: restorable_seq(self.tool, self.location) >= seq)
 
 
 def restorable_seq(program, location):

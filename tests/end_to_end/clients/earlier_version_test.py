@@ -185,7 +185,7 @@ def test_requests_events_and_history_survive(work, new_cluster, threads):
 
 def test_earlier_backup_continues_and_restores_before_the_upgrade(work, new_cluster):
     cluster = start_earlier_cluster(new_cluster, work, 1)
-    backup = BackupRun(earlier_bank, cluster.admins(), "backup", command=("backup", "run", "--to"))
+    backup = BackupRun(earlier_bank, cluster.admins(), "backup", command=("backup", "run", "--to"), tool=lockstep)
     with Depositor(cluster) as depositor:
         depositor.wait_for_progress()
     cluster.wait_converged()

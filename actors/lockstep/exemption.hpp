@@ -24,7 +24,7 @@ struct Exemption {
   std::string_view reason;
 };
 
-/// Makes `lint` accept the use of `library`, and its findings inside that library. The report shows `reason`.
+/// Makes `dev lint` accept the use of `library`, and its findings inside that library. The report shows `reason`.
 [[nodiscard]] consteval Exemption allow_library(std::string_view library, std::string_view reason) {
   return {.call = {}, .code = library, .reason = reason};
 }

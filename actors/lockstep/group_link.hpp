@@ -8,7 +8,7 @@
 ///     using Link = lockstep::GroupLink<9, 16 << 20, lockstep::Call<Credit, Credited>>;
 ///     int main(int argc, char** argv) { return lockstep::run<Branch, Link>(argc, argv); }
 ///
-/// A group has one such actor for each linked group, whose name is the actor's key. The `link` command creates these
+/// A group has one such actor for each linked group, whose name is the actor's key. `cluster link` creates these
 /// actors and relays their entries. Their state is hashed, saved and replayed like any other.
 
 #include <cstddef>

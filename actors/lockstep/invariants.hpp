@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An invariant is a named condition on actor state. TestKit, `explore`, `replay check` and the trial of an upgrade
-/// evaluate invariants, and a serving node never does. They are not part of the manifest, so a new one can be checked
-/// against an old journal.
+/// An invariant is a named condition on actor state. TestKit, `explore`, `verify --invariants` and the trial of an
+/// upgrade evaluate invariants, and a serving node never does. They are not part of the manifest, so a new one can be
+/// checked against an old journal.
 ///
 /// An actor type declares any of these functions (docs/guides/exploring.md):
 ///

@@ -140,7 +140,7 @@ class TestKitCore {
     fail_next_call(message_id<M>);
   }
 
-  /// Does what `lockstep resolve --abandon` does, for every stuck call. The failed() handlers run before this returns.
+  /// Does what `recover resolve --abandon` does, for every stuck call. The failed() handlers run before this returns.
   void abandon_stuck_calls();
 
   /// Runs the callback `sends`, then executes all the requests that it sent as one batch.

@@ -143,7 +143,7 @@ def shared_memory(run, work):
 
 
 def replay(run, work):
-    """`replay verify` of 4 million requests, timed as a whole process"""
+    """`verify --replay` of 4 million requests, timed as a whole process"""
     requests = 4_000_000
 
     def rate(bank, data):

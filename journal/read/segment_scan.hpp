@@ -2,7 +2,7 @@
 #pragma once
 
 /// Scans a segment and summarizes its valid blocks. Classifies the bytes after the last valid block as clean, torn,
-/// ambiguous or corrupt (journal/read/tail_classification.hpp). Used by recovery and `journal verify`. Read-only.
+/// ambiguous or corrupt (journal/read/tail_classification.hpp). Used by recovery and `verify --files`. Read-only.
 
 #include <cstdint>
 #include <deque>

@@ -360,7 +360,7 @@ concept HandlesOutcomes = HandlesAnswer<A, Request, Answer, Cx> && HandlesFailur
 template <class A, class Request>
 [[gnu::noinline]] void handle_failure(A& actor, const Delivery& outcome, Transaction& tx) {
   if (outcome.failure == TrapKind::in_doubt)
-    return note_trap(TrapKind::in_doubt, "an operator must decide the outcome with `lockstep resolve`");
+    return note_trap(TrapKind::in_doubt, "an operator must decide the outcome with `lockstep recover resolve`");
   actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure,
                context_in<HandlesFailure<A, Request, Context>>(tx));
 }

@@ -15,8 +15,8 @@
 
 namespace lockstep {
 
-/// Number of unused bytes after the main memory of an arena and after each overflow extent. `replay verify --checked`
-/// detects out-of-bounds writes to these bytes.
+/// Number of unused bytes after the main memory of an arena and after each overflow extent. `verify --checked` detects
+/// out-of-bounds writes to these bytes.
 inline constexpr std::size_t arena_guard_bytes = 256;
 
 class Overflow {

@@ -66,7 +66,7 @@ function Tables({ rows }: { rows: Row[] }) {
     return (
       <Empty title="No links">
         <p>
-          No relay has linked this group yet. Run <code>lockstep link</code>.
+          No relay has linked this group yet. Run <code>lockstep cluster link</code>.
         </p>
       </Empty>
     );

@@ -105,6 +105,7 @@ struct Status {
   Index applied_index = 0;
   Index durable_index = 0;  ///< Last index that is durable locally.
   Index last_index = 0;
+  Term last_term = 0;             ///< Term of the entry at last_index, or 0 if unknown.
   std::uint64_t deadline_ms = 0;  ///< When to call timeout().
   /// If this node has won an election only with the votes of nodes that lost unsynced entries: the end of its log at
   /// the latest such election. Committed entries after it may be lost. Otherwise 0.

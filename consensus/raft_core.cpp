@@ -350,6 +350,7 @@ Result<void> RaftCore::finish(Update& update) {
   status_.applied_index = applied_index_;
   status_.durable_index = raft_.durable_index();
   status_.last_index = raft_.last_index();
+  status_.last_term = raft_.term_of(status_.last_index);
   status_.resumed_after_index = receiver_.resumed_after_index();
   status_.deadline_ms = std::max<std::uint64_t>(raft_timeout(&raft_.state()), raft_.now_ms() + 1);
 }

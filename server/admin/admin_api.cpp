@@ -217,6 +217,7 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
       .lost_batches = replicator.health().has_lost_batches,
       .accepts_requests = !is_stale && member.leadership().sequencing.load(std::memory_order_relaxed),
       .last_batch = raft.last_index,
+      .last_term = raft.last_term,
       .durable_batch = raft.durable_index,
       .committed_batch = raft.commit_index,
       .applied_batch = raft.applied_index,

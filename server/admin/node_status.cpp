@@ -24,7 +24,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fetch, batch, bytes,
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Repair, gaps, first_batch, last_batch, fetched_batches,
                                                 activity)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name, build, encrypted, peers, role, term,
-                                                leader, stale, lost_batches, accepts_requests, last_batch,
+                                                leader, stale, lost_batches, accepts_requests, last_batch, last_term,
                                                 durable_batch, committed_batch, applied_batch, recovering,
                                                 resumed_after_batch, installing, transferring_to, disk_full, members,
                                                 admin_members, fetching, repairing)

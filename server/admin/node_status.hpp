@@ -58,6 +58,7 @@ struct NodeStatus {
     bool lost_batches = false;
     bool accepts_requests = false;
     std::uint64_t last_batch = 0;
+    std::uint64_t last_term = 0;  ///< The term of `last_batch`, or 0 if unknown.
     std::uint64_t durable_batch = 0;
     std::uint64_t committed_batch = 0;
     std::uint64_t applied_batch = 0;

@@ -314,4 +314,29 @@ TEST_CASE("a forced reconfiguration is suggested only without a quorum, and for 
         "unreachable unreachable unreachable");
 }
 
+TEST_CASE("the survivor of a lost quorum has the most recent log, whatever it knows to be committed") {
+  const auto row_with = [](std::uint64_t node, std::uint64_t term, std::uint64_t last, std::uint64_t committed) {
+    json page = page_of({.node = node, .leader = 0, .last = last});
+    page["cluster"]["last_term"] = term;
+    page["cluster"]["committed_batch"] = committed;
+    return must(read_cluster_row(fmt::format("127.0.0.1:900{}", node), page.dump()));
+  };
+  const ClusterRow restarted = row_with(3, /*term=*/3, /*last=*/60, /*committed=*/0);
+
+  for (const ClusterRow& other : {row_with(4, 2, 90, 50), row_with(4, 3, 55, 55)}) {
+    const auto faults = diagnose(make_cluster_report({restarted, other}, {}), {});
+    REQUIRE(kinds_of(faults) == "no_quorum");
+    CHECK(faults[0].remedies[1].contains("on the host of node 3"));
+  }
+}
+
+TEST_CASE("voters that only the leader reaches are counted apart") {
+  json page = page_of({.role = "leader"});
+  for (json& member : page["cluster"]["members"]) member["connected"] = true;
+
+  const ClusterReport report = make_cluster_report({must(read_cluster_row("127.0.0.1:9001", page.dump()))}, {});
+  CHECK(report.reachable == 1);
+  CHECK(report.connected == 3);
+}
+
 }  // namespace lockstep::cluster_status_test

@@ -80,9 +80,11 @@ class ClusterDiagnosis {
   }
 
   void add_quorum_loss(const Rows& unreachable) {
-    // A former leader may have the longest log, although it lacks what its successor has committed.
+    // Logs are compared as in an election (Raft, section 5.4.1). A former leader may have the longest log, although it
+    // lacks what its successor has committed. Version 0.5.0 reports no term, so its commit index has to serve.
     const auto log_end = [](const ClusterRow& row) {
-      return std::tuple(!row.error, row.committed_batch, row.last_batch);
+      const std::uint64_t term = row.status.cluster.last_term;
+      return std::tuple(!row.error, term, term == 0 ? row.committed_batch : 0, row.last_batch);
     };
     const ClusterRow& survivor = *std::ranges::max_element(cluster_.rows, {}, log_end);
 

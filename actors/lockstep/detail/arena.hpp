@@ -515,6 +515,9 @@ class Arena {
   void add_to_hash(std::uint64_t page, HashSum change);
   template <bool copies>
   std::byte* hash_log(std::byte* copy);
+  template <bool copies>
+  void hash_entry(const UndoLog::Entry& entry, std::byte* copy);
+  void hash_long_log();
   void hash_log_with_zeros();
   void hash_former_zeros(std::uint64_t begin, std::uint64_t end);
   void commit_unlogged();

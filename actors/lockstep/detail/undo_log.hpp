@@ -25,6 +25,7 @@
 #include <span>
 #include <vector>
 
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/units.hpp"
 
 namespace lockstep {
@@ -125,6 +126,8 @@ class UndoLog {
 
   /// To empty the log, call forget() for each entry and then clear().
   void forget(const Entry& entry) { bits_at(entry.first) = 0; }
+  /// Loads what forget() will write.
+  [[gnu::always_inline]] void prefetch_bits(const Entry& entry) { prefetch_line(&bits_at(entry.first)); }
   void forget_zeros(const Entry& entry);
   void clear() { entries_ = top_ = begin_; }
   /// Gives back what charge() has taken.

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/state_digest.hpp"
+#include "lockstep/detail/prefetch_line.hpp"
 #include "lockstep/detail/saved_errno.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 
@@ -265,16 +266,27 @@ inline void Arena::add_to_hash(std::uint64_t page, HashSum change) {
   add_change(pages_[page], *sum_, to_digest(change));
 }
 
+template <bool copies>
+[[gnu::always_inline]] inline void Arena::hash_entry(const UndoLog::Entry& entry, std::byte* copy) {
+  log_.forget(entry);
+  const std::uint64_t offset = entry.offset();
+  const Digest change = change_of_terms<copies>(entry, base_ + offset, nh_key_bytes() + offset % page_bytes, copy);
+  add_change(pages_[entry.offset() / page_bytes], *sum_, change);
+}
+
 /// Replaces the terms of the saved units in the arena's hash. The log must have entries, and none of zeros. The caller
 /// must clear it.
 template <bool copies>
 [[gnu::noinline]] std::byte* Arena::hash_log(std::byte* copy) {
+  constexpr std::size_t long_log_bytes = 16U << 10U;
+  if (!copies && log_.contents().size() > long_log_bytes) [[unlikely]] {
+    hash_long_log();
+    return nullptr;
+  }
+
   const UndoLog::Entry* entry = log_.first_entry();
   do {
-    log_.forget(*entry);
-    const std::uint64_t offset = entry->offset();
-    const Digest change = change_of_terms<copies>(*entry, base_ + offset, nh_key_bytes() + offset % page_bytes, copy);
-    add_change(pages_[entry->offset() / page_bytes], *sum_, change);
+    hash_entry<copies>(*entry, copy);
     if constexpr (copies) copy += entry->length;
     entry = reinterpret_cast<const UndoLog::Entry*>(entry->old() + entry->length);
   } while (reinterpret_cast<const std::byte*>(entry) != std::to_address(log_.contents().end()));
@@ -282,6 +294,31 @@ template <bool copies>
 }
 template std::byte* Arena::hash_log<false>(std::byte*);
 template std::byte* Arena::hash_log<true>(std::byte*);
+
+/// The lines that a long handler has written may have left the cache and the TLB, so this loop loads them ahead.
+[[gnu::noinline]] void Arena::hash_long_log() {
+  constexpr std::size_t lead_entries = 12;
+  const auto* const end = reinterpret_cast<const UndoLog::Entry*>(std::to_address(log_.contents().end()));
+  const auto next = [](const UndoLog::Entry* entry) {
+    return reinterpret_cast<const UndoLog::Entry*>(entry->old() + entry->length);
+  };
+
+  const UndoLog::Entry* ahead = log_.first_entry();
+  for (std::size_t i = 0; i != lead_entries && ahead != end; ++i) ahead = next(ahead);
+
+  for (const UndoLog::Entry* entry = log_.first_entry(); entry != end; entry = next(entry)) {
+    if (ahead != end) {
+      const std::byte* const units = base_ + ahead->offset();
+      prefetch_line(units);
+      prefetch_line(units + ahead->length / 2);
+      prefetch_line(units + ahead->length - 1);
+      prefetch_line(&pages_[ahead->offset() / page_bytes]);
+      log_.prefetch_bits(*ahead);
+      ahead = next(ahead);
+    }
+    hash_entry<false>(*entry, nullptr);
+  }
+}
 
 [[gnu::noinline]] void Arena::hash_log_with_zeros() {
   log_.for_each([this](const UndoLog::Entry& entry) {

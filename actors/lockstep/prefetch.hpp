@@ -25,6 +25,7 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/field_arguments.hpp"
+#include "lockstep/detail/found_entries.hpp"
 #include "lockstep/detail/probe.hpp"
 #include "lockstep/receives.hpp"
 
@@ -54,6 +55,9 @@ namespace detail {
 
 inline constexpr std::size_t max_hints_per_message = 4;
 inline constexpr std::size_t max_keys_per_hint = 16;
+
+/// The size of a group of prefetched(). The searches for two keys of each element run together.
+inline constexpr std::size_t lookahead_elements = probe_group_size / 2;
 
 /// Below these limits, prefetched() has too little to overlap, or the container probably stays in the cache.
 inline constexpr std::size_t min_lookahead_elements = 4;
@@ -231,6 +235,36 @@ Probe* start_probes(Prefetches<Hints...>, const auto& actor, const M& message, P
   return next;
 }
 
+/// Collects the keys that are to be searched together in one container.
+template <class Container>
+class KeyGroup {
+ public:
+  using Key = std::remove_cvref_t<typename Container::Key>;
+
+  explicit KeyGroup(const Container& container) : container_(container) {}
+
+  [[nodiscard]] bool is_worth_searching() const { return container_.size() >= min_lookahead_entries; }
+
+  /// Returns the space for `count` more keys.
+  [[nodiscard]] Key* extend(std::size_t count) {
+    if (size_ + count > probe_group_size) search();
+    return keys_ + std::exchange(size_, size_ + count);
+  }
+
+  void search() {
+    // prefetched() reports any other key as an error.
+    if constexpr (BytewiseCopyable<Key>) {
+      if (size_ != 0) container_.run_probes({keys_, size_});
+    }
+    size_ = 0;
+  }
+
+ private:
+  const Container& container_;
+  std::size_t size_ = 0;
+  Key keys_[probe_group_size];
+};
+
 /// The result of prefetched(). `Elements` is a reference unless the vector was a temporary. The probes of a group end
 /// before the loop gets its first element, so the loop may change the containers.
 template <class Elements, class... Arguments>
@@ -248,7 +282,7 @@ class Lookahead {
     decltype(auto) operator*() const { return range_->element(index_); }
     Iterator& operator++() {
       ++index_;
-      if (index_ % probe_group_size == 0) range_->prefetch_group(index_);
+      if (index_ % lookahead_elements == 0) range_->prefetch_group(index_);
       return *this;
     }
     void operator++(int) { ++*this; }
@@ -261,6 +295,9 @@ class Lookahead {
 
   explicit Lookahead(Elements&& elements, const Arguments&... arguments)
       : elements_(std::forward<Elements>(elements)), size_(elements_.size()), arguments_(arguments...) {}
+  Lookahead(const Lookahead&) = default;
+  Lookahead(Lookahead&&) = default;
+  ~Lookahead() { found_entries.clear(); }
 
   [[nodiscard]] Iterator begin() const {
     prefetch_group(0);
@@ -274,22 +311,31 @@ class Lookahead {
   }
 
   void prefetch_group(std::size_t first) const {
+    found_entries.clear();
     if (size_ - first < min_lookahead_elements) return;
     std::apply([&](const auto&... arguments) { this->follow(first, arguments...); }, arguments_);
   }
-  /// Follows the arguments from `next` on. `container` is the latest container before them.
-  template <class Container, class Next, class... Rest>
-  void follow(std::size_t first, const Container& container, const Next& next, const Rest&... rest) const {
+  template <class Container, class... Rest>
+  void follow(std::size_t first, const Container& container, const Rest&... rest) const {
+    KeyGroup<Container> group(container);
+    collect(first, group, rest...);
+  }
+  /// Follows the arguments from `next` on. `group` belongs to the latest container before them.
+  template <class Next, class... Rest>
+  void collect(std::size_t first, auto& group, const Next& next, const Rest&... rest) const {
     if constexpr (HasProbes<Next>) {
+      group.search();
       follow(first, next, rest...);
     } else {
-      if (container.size() >= min_lookahead_entries) prefetch_keys(first, container, next);
-      if constexpr (sizeof...(Rest) != 0) follow(first, container, rest...);
+      if (group.is_worth_searching()) add_keys(first, group, next);
+      collect(first, group, rest...);
     }
   }
-  template <class Container, class KeyOf>
-  void prefetch_keys(std::size_t first, const Container& container, const KeyOf& key_of) const {
-    using Key = std::remove_cvref_t<typename Container::Key>;
+  void collect(std::size_t, auto& group) const { group.search(); }
+
+  template <class Group, class KeyOf>
+  void add_keys(std::size_t first, Group& group, const KeyOf& key_of) const {
+    using Key = typename Group::Key;
     using Given = decltype(key_part(std::invoke(key_of, element(first))));
     // Only numbers are converted. A view of a returned string would dangle, and a key with a String would allocate.
     constexpr bool is_key = std::is_class_v<Key> ? std::is_same_v<Given, Key> : requires(Given given) { Key{given}; };
@@ -298,10 +344,9 @@ class Lookahead {
                   "lockstep: a function of prefetched() must return the container's key, or a std::string_view for a "
                   "text; a struct that contains a String cannot be prefetched");
     if constexpr (fits) {
-      const std::size_t count = std::min(size_ - first, probe_group_size);
-      Key keys[probe_group_size];
+      const std::size_t count = std::min(size_ - first, lookahead_elements);
+      Key* const keys = group.extend(count);
       for (std::size_t i = 0; i != count; ++i) keys[i] = key_part(std::invoke(key_of, element(first + i)));
-      container.run_probes({keys, count});
     }
   }
 
@@ -321,7 +366,8 @@ consteval bool has_keys_for_each_container() {
 }  // namespace detail
 
 /// Returns an input range over `elements` that looks ahead: before each group of 32 elements, it loads their entries
-/// into the CPU's cache, so that the cache misses overlap. Use it only inside a handler or a query.
+/// into the CPU's cache, so that the cache misses overlap. The loop then gets a HashMap's entries without a second
+/// search. Use it only inside a handler or a query.
 ///
 ///     for (const Move* move : lockstep::prefetched(*m.moves(), accounts, &Move::from, &Move::to)) apply(*move);
 ///

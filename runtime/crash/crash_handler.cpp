@@ -23,6 +23,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "lockstep/detail/found_entries.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
@@ -174,6 +175,12 @@ bool note_failure(CrashContext& context, int signal, const siginfo_t& info, cons
   return signal == timeout_signal && stack.fault_on_return();
 }
 
+/// Does the work of the SDK's destructors that a jump out of a handler skips.
+void prepare_jump() {
+  detail::Uninterruptible::reset();
+  detail::found_entries.clear();
+}
+
 /// Handles a crash or timeout in user code. In a query, jumps back to the executor; otherwise ends the process.
 /// Returns only if the signal interrupted a library call, such as malloc(), that must finish first.
 void handle_failure(CrashContext& context, int signal, const siginfo_t& info, ucontext_t& registers) {
@@ -189,7 +196,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   context.is_heap_suspect = stack.is_in_allocator();
   if (context.recovery == nullptr || context.marker->is_paused()) report_and_die(context);
   thread_signal_stack->close_reserve();
-  detail::Uninterruptible::reset();
+  prepare_jump();
   TrapLanding::set(nullptr);
   active_crash_context = nullptr;
   std::atomic_signal_fence(std::memory_order_seq_cst);
@@ -219,7 +226,7 @@ bool should_time_out(CrashContext& context) {
   // A refusal is an ordinary result, so it must not hide a fault.
   if (detail::pending_trap() == TrapKind::refused) detail::clear_trap();
   detail::note_trap(kind, what);
-  detail::Uninterruptible::reset();
+  prepare_jump();
   siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
 }
 

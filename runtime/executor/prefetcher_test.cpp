@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <array>
+#include <cassert>
+#include <map>
 #include <numeric>
 #include <random>
 #include <string>
 #include <vector>
 
+#include "actors/src/trap_landing.hpp"
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
@@ -263,6 +267,79 @@ TEST_CASE("lookahead writes nothing, reads a query's temporary containers, and l
     const QueryStep query(memory.arena());
     fill_and_walk([] { REQUIRE_FALSE(Arena::is_current_contiguous()); });
   }
+}
+
+TEST_CASE("a loop with lookahead finds what a search would, whatever it does to its hash maps") {
+  constexpr std::uint64_t used_keys = 40;
+  StandaloneArena memory(8U << 20U);
+  std::array<HashMap<std::uint64_t, std::uint64_t>, 2> maps;
+  std::array<std::map<std::uint64_t, std::uint64_t>, 2> models;
+  std::mt19937_64 random(1);
+  const auto set = [&](std::size_t i, std::uint64_t key) {
+    models[i][key] = random();
+    maps[i][key] = models[i][key];
+  };
+  const auto refill = [&](std::size_t i) {
+    maps[i].clear();
+    models[i].clear();
+    for (std::uint64_t key = random() % used_keys; key != 1100; ++key) set(i, key);
+  };
+  refill(0);
+  refill(1);
+
+  std::vector<std::uint64_t> keys(5000);
+  for (std::uint64_t& key : keys) key = random() % used_keys;
+  const std::identity same;
+  std::size_t lookups_with_found_entries = 0;
+  for (const std::uint64_t key : prefetched(keys, maps[0], same, same, same, maps[1], same, same)) {
+    const std::size_t changed = random() % 2;
+    if (random() % 20 == 0) CHECK(maps[changed].erase(key) == models[changed].erase(key));
+    if (random() % 10 == 0) set(changed, random() % used_keys);
+    if (random() % 200 == 0) refill(changed);
+    if (random() % 20 == 0) {
+      maps[0].swap(maps[1]);
+      models[0].swap(models[1]);
+    }
+
+    if (!detail::found_entries.empty()) ++lookups_with_found_entries;
+    for (const std::size_t i : {0U, 1U}) REQUIRE(maps[i].get(key, 1) == (models[i].contains(key) ? models[i][key] : 1));
+  }
+  CHECK(lookups_with_found_entries > 1000);
+}
+
+/// Its operator== ignores a field that its hash includes.
+struct LooseKey {
+  std::uint64_t id = 0;
+  std::uint64_t note = 0;
+
+  friend bool operator==(const LooseKey& a, const LooseKey& b) { return a.id == b.id; }
+  friend auto operator<=>(const LooseKey& a, const LooseKey& b) { return a.id <=> b.id; }
+};
+
+TEST_CASE("the entries that lookahead has found serve only their own keys, and only until the loop is left") {
+  StandaloneArena memory;
+  HashMap<LooseKey, std::uint64_t> map;
+  for (std::uint64_t id = 0; id != 2000; ++id) map[{id, 0}] = id;
+  const auto in_loop = [&, keys = std::vector<LooseKey>(8)](const auto& body) {
+    for ([[maybe_unused]] const LooseKey& key : prefetched(keys, map, std::identity())) {
+      REQUIRE_FALSE(detail::found_entries.empty());
+      body();
+    }
+  };
+
+  SUBCASE("at its end") {
+    in_loop([&] {
+      for (std::uint64_t note = 1; note != 100; ++note) REQUIRE_FALSE(map.contains({0, note}));
+    });
+  }
+  SUBCASE("by an exception") {
+    CHECK_THROWS(in_loop([] { throw std::exception(); }));
+  }
+  SUBCASE("by a jump") {
+    CHECK_FALSE(run_with_landing([&] { in_loop([&] { assert(map.empty()); }); }));
+    detail::clear_trap();
+  }
+  CHECK(detail::found_entries.empty());
 }
 
 }  // namespace lockstep::prefetcher_test

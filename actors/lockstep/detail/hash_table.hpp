@@ -7,6 +7,7 @@
 
 #include <span>
 
+#include "lockstep/detail/found_entries.hpp"
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/prefetch_line.hpp"
@@ -39,6 +40,11 @@ class HashTable {
 
   [[nodiscard]] Position find(Key key) const {
     if (size() == 0) return {};
+    if (!found_entries.empty()) {
+      const BlockRef found = found_entries.candidate(identity(), Traits::hash(key));
+      if (!found.is_null() && has_key(found, key)) return {found, node(found).hash};
+    }
+
     const std::uint32_t hash = hash_of(key);
     BlockRef ref = buckets_.chain(hash);
     for (; !ref.is_null(); ref = node(ref).next) {
@@ -62,24 +68,45 @@ class HashTable {
     probe.advance = probe_ref;
     prefetch_line(probe.at);
   }
+  /// Searches for all keys together, one load at a time, and adds their entries to found_entries.
   void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
-    Probe probes[probe_group_size];
-    for (std::size_t i = 0; i != keys.size(); ++i) start_probe(probes[i], keys[i]);
-    Probe* active[probe_group_size];
+    std::uint32_t hashes[probe_group_size];
+    const BlockRef* slots[probe_group_size];
+    for (std::size_t i = 0; i != keys.size(); ++i) {
+      hashes[i] = hash_of(keys[i]);
+      slots[i] = &buckets_.chain(hashes[i]);
+      prefetch_line(slots[i]);
+    }
+
+    // The lengths of the chains are random, so these loops count instead of branching.
+    BlockRef refs[probe_group_size];
+    std::size_t active[probe_group_size];
     std::size_t active_count = 0;
-    const auto keep_if_active = [&](Probe& probe) {
-      active[active_count] = &probe;
-      active_count += probe.advance != nullptr ? 1 : 0;
-    };
-    for (Probe& probe : std::span(probes, keys.size())) {
-      probe_ref(probe);
-      keep_if_active(probe);
+    for (std::size_t i = 0; i != keys.size(); ++i) {
+      refs[i] = *slots[i];
+      prefetch_bytes(&node(refs[i]), block_bytes());
+      active[active_count] = i;
+      active_count += refs[i].is_null() ? 0U : 1U;
     }
     while (active_count != 0) {
-      for (Probe* const probe : std::span(active, std::exchange(active_count, 0))) {
-        probe_node(*probe);
-        keep_if_active(*probe);
+      for (const std::size_t i : std::span(active, std::exchange(active_count, 0))) {
+        active[active_count] = i;
+        active_count += node(refs[i]).hash == hashes[i] ? 0U : 1U;
       }
+      for (const std::size_t i : std::span(active, std::exchange(active_count, 0))) {
+        refs[i] = node(refs[i]).next;
+        prefetch_bytes(&node(refs[i]), block_bytes());
+        active[active_count] = i;
+        active_count += refs[i].is_null() ? 0U : 1U;
+      }
+    }
+
+    const void* const table = identity();
+    for (std::size_t i = 0; i != keys.size(); ++i) {
+      if (refs[i].is_null()) continue;
+      prefetch_strings(entry(refs[i]).first);
+      prefetch_strings(entry(refs[i]).second);
+      found_entries.add(table, Traits::hash(keys[i]), refs[i]);
     }
   }
 
@@ -106,6 +133,11 @@ class HashTable {
   [[nodiscard]] static constexpr std::size_t entry_offset() { return std::max(sizeof(HashNode), alignof(Entry)); }
   [[nodiscard]] static const HashNode& node(BlockRef ref) { return HashBuckets::node(ref); }
   [[nodiscard]] static Key key_of(BlockRef ref) { return Traits::view(entry(ref).first); }
+  /// Decides as a search does, which also needs equal hashes. The key's operator== may ignore a field.
+  [[nodiscard]] static bool has_key(BlockRef ref, Key key) {
+    return Traits::bytes_equal(key_of(ref), key) && Traits::equal(key_of(ref), key);
+  }
+  [[nodiscard]] const void* identity() const { return &buckets_.secret(); }
   [[nodiscard]] std::uint32_t hash_of(Key key) const {
     return static_cast<std::uint32_t>(Traits::keyed_hash(buckets_.secret(), key));
   }

@@ -113,6 +113,10 @@ struct KeyTraits {
     const auto &left = identity_of(a), &right = identity_of(b);
     return std::memcmp(&left, &right, sizeof(K)) < 0;
   }
+  [[nodiscard]] static bool bytes_equal(Arg a, Arg b) {
+    const auto &left = identity_of(a), &right = identity_of(b);
+    return std::memcmp(&left, &right, sizeof(K)) == 0;
+  }
   [[nodiscard]] static std::uint64_t hash(Arg key) {
     const auto& identity = identity_of(key);
     return hash_fixed_key(&identity, sizeof(K));
@@ -132,6 +136,7 @@ struct TextKeyTraits {
   [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return a < b; }
+  [[nodiscard]] static bool bytes_equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static std::uint64_t hash(Arg key) { return xxh3_64(std::as_bytes(std::span(key.data(), key.size()))); }
   [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
     return siphash13(secret, std::as_bytes(std::span(key)));
@@ -165,6 +170,7 @@ struct KeyTraits<K> {
     });
     return order < 0;
   }
+  [[nodiscard]] static bool bytes_equal(Arg a, Arg b) { return !bytes_less(a, b) && !bytes_less(b, a); }
   [[nodiscard]] static std::uint64_t hash(Arg key) {
     std::uint64_t hash = 0;
     for_each_part(key, key, [&]<class Traits>(Traits, const auto& part, const auto&) {

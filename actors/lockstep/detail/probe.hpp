@@ -19,7 +19,7 @@
 namespace lockstep::detail {
 
 /// The number of probes that lockstep::prefetched() runs together.
-inline constexpr std::size_t probe_group_size = 32;
+inline constexpr std::size_t probe_group_size = 64;
 
 struct Probe {
   static constexpr std::size_t max_key_bytes = 32;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/hash_buckets.hpp"
 
+#include "lockstep/detail/found_entries.hpp"
+
 namespace lockstep::detail {
 
 namespace {
@@ -43,6 +45,8 @@ void HashBuckets::insert(const BlockRef& slot, BlockRef ref, std::uint32_t hash)
 }
 
 void HashBuckets::erase(const BlockRef& slot) {
+  found_entries.clear();
+
   const BlockRef ref = slot;
   if (node(ref).hash == first_hash_ && ref == first()) first_hash_ = size_ == 1 ? 0 : node(next(ref)).hash;
   writable(slot) = node(ref).next;
@@ -52,6 +56,8 @@ void HashBuckets::erase(const BlockRef& slot) {
 
 void HashBuckets::free_all(void (*free_node)(BlockRef)) const noexcept {
   if (directory_.is_null()) return;
+  found_entries.clear();
+
   for (std::uint32_t index = 0; index < buckets_; ++index) {
     for (BlockRef ref = bucket(index); !ref.is_null();) free_node(std::exchange(ref, node(ref).next));
   }

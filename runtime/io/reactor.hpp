@@ -58,11 +58,11 @@ class Reactor {
 enum class Backend { automatic, uring, epoll };
 
 struct ReactorOptions {
-  std::uint32_t max_connections = 4096;       ///< Connections beyond this limit are accepted and closed at once.
-  std::uint32_t receive_buffers = 512;        ///< Size of the shared buffer pool. A power of two, at most 32768.
-  std::uint32_t receive_buffer_bytes = 8192;  ///< Size of each buffer. Must be a multiple of 64.
-  std::uint32_t submission_entries = 1024;    ///< Size of the io_uring submission queue.
-  std::uint32_t completion_entries = 32768;   ///< Size of the io_uring completion queue. The kernel caps it at 65536.
+  std::uint32_t max_connections = 4096;        ///< Connections beyond this limit are accepted and closed at once.
+  std::uint32_t receive_buffers = 512;         ///< Size of the shared buffer pool. A power of two, at most 32768.
+  std::uint32_t receive_buffer_bytes = 32768;  ///< Size of each buffer. Must be a multiple of 64.
+  std::uint32_t submission_entries = 1024;     ///< Size of the io_uring submission queue.
+  std::uint32_t completion_entries = 32768;    ///< Size of the io_uring completion queue. The kernel caps it at 65536.
   bool changes_owner = false;  ///< Allows Reactor::change_owner(), which rules out io_uring's SINGLE_ISSUER.
   int sqpoll_cpu = -1;         ///< CPU of a kernel thread that submits the I/O, or -1 for none. Requires io_uring.
 };

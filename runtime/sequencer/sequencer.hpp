@@ -3,8 +3,9 @@
 
 /// Assigns sequence numbers and timestamps to records and packs them into batches (the journal's log entries).
 ///
-/// A non-empty batch is sealed (finalized for the journal) when fewer than `seal_depth` batches are uncommitted, or
-/// when the next record does not fit. An idle node thus seals at once, and a busy one fills batches during disk writes.
+/// A non-empty batch is sealed (finalized for the journal) when fewer than `seal_depth` batches wait to commit or
+/// to execute, or when the next record does not fit. An idle node thus seals at once, and a busy one fills batches for
+/// as long as its slowest stage takes.
 ///
 /// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. If all batches have
 /// executed but a timer is due or actor messages are undelivered, the sequencer emits an empty batch (a tick) to run
@@ -54,8 +55,8 @@ static_assert(sizeof(InboundFrame) % record_alignment == 0);
 class Sequencer final : public Agent {
  public:
   struct Options {
-    /// Controls group commit. While this many batches await commit, the sequencer keeps adding records to the current
-    /// batch, and passes it on only if it becomes full.
+    /// Controls group commit. While this many batches have not executed, the sequencer keeps adding records to the
+    /// current batch, and passes it on only if it becomes full.
     std::uint32_t seal_depth = 2;
     std::uint32_t spare_buffers = 0;            ///< Batch buffers reserved for Raft records, such as a leader's no-op.
     std::uint64_t schema_id = 0;                ///< Application schema id, written to every batch.
@@ -208,6 +209,7 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool take_frame(ByteRing& ring);
   int stamp_tick(const Now& now);
   int append_due_checkpoint(const Now& now);
+  void schedule_checkpoint(const Now& now);
   void note_session(const RecordHeader& header);
   int expire_sessions(const Now& now);
   [[nodiscard]] bool close_session(const SessionDirectory::Expired& idle, std::int64_t now_ns);
@@ -254,7 +256,7 @@ class Sequencer final : public Agent {
   /// See has_grace_ended().
   struct Grace {
     std::int64_t covers_ns = INT64_MIN;  ///< It is for the sessions that were due at this real time.
-    std::uint64_t batch = 0;             ///< The last sealed batch at that time.
+    std::uint64_t batch = 0;             ///< The newest batch at that time, which may have been open.
     std::int64_t began_ns = 0;           ///< This and the next field are steady times.
     std::int64_t polled_ns = 0;
   };
@@ -263,7 +265,7 @@ class Sequencer final : public Agent {
   std::int64_t checkpoint_due_ns_ = 0;            ///< 0 until the first batch after a checkpoint.
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
-  /// What the last call of run_duty_cycle() started from.
+  /// What the last call of run_duty_cycle() has seen.
   struct {
     std::uint64_t index = 0;
     std::uint64_t executed = 0;

@@ -36,6 +36,7 @@ struct Fixture {
                   {.seal_depth = seal_depth,
                    .spare_buffers = spare_buffers,
                    .schema_id = 99,
+                   .session_expiry_ns = 60'000'000'000,
                    .idle_checkpoint_ns = idle_checkpoint_ns}) {}
 
   bool add(std::string_view payload, std::int64_t arrival_ns) {
@@ -93,15 +94,16 @@ TEST_CASE_FIXTURE(Fixture, "the sequencer asks to be woken only for work that it
   CHECK_FALSE(sequencer.may_have_work());
   enqueue(ring, std::string(small_batch_bytes / 2, 'x'));
   CHECK(sequencer.may_have_work());
-  pool.publish_committed(1);
+  finish(1);
   work();
-  pool.publish_committed(2);
+  finish(2);
+  work();
   CHECK_FALSE(sequencer.may_have_work());
   enqueue(ring, "can be sealed");
   CHECK(sequencer.may_have_work());
   work();
   CHECK_FALSE(sequencer.may_have_work());
-  pool.publish_executed(0, 1);
+  finish(3);
   CHECK(sequencer.may_have_work());
   work();
   CHECK_FALSE(sequencer.may_have_work());
@@ -149,13 +151,15 @@ TEST_CASE_FIXTURE(Fixture, "an idle sequencer immediately publishes a single rec
   CHECK(batch.header->prev_chain.is_zero());
 }
 
-TEST_CASE_FIXTURE(Fixture, "records are batched while an earlier batch is uncommitted") {
+TEST_CASE_FIXTURE(Fixture, "records are batched while an earlier batch waits to commit or to execute") {
   REQUIRE(add("first", 1));
   work();
   for (int i = 0; i != 3; ++i) {
     REQUIRE(add("next", 2 + i));
     CHECK(work() == 0);
   }
+  pool.publish_committed(1);
+  CHECK(work() == 0);
   CHECK(pool.sealed() == 1);
   finish(1);
   CHECK(work() == 1);
@@ -401,6 +405,28 @@ TEST_CASE("a session with heartbeats does not expire while the node stalls, or j
   CHECK(run_until(5060) == 2);
 }
 
+TEST_CASE_FIXTURE(Fixture,
+                  "a session does not expire while its heartbeat waits in the open batch, and then in a slow one") {
+  sequencer.add_session(1, 0, 300);
+  std::int64_t now_ms = 0;
+  const auto run_until = [&](std::int64_t end_ms) {
+    for (; now_ms < end_ms; now_ms += 10)
+      sequencer.do_work({.real_ns = now_ms * 1'000'000, .steady_ns = now_ms * 1'000'000});
+    return sequencer.open_sessions();
+  };
+
+  REQUIRE(add("slow", 0));
+  run_until(10);
+  REQUIRE(add("heartbeat", 0));
+  CHECK(run_until(1000) == 1);
+
+  finish(1);
+  CHECK(run_until(2000) == 1);
+
+  finish(2);
+  CHECK(run_until(2100) == 0);
+}
+
 TEST_CASE("sessions that expire together are closed over several batches") {
   BatchPool pool({.buffers = 4, .max_batch_bytes = 1 << 20, .executors = 1, .last_index = 0});
   Sequencer sequencer(pool, {}, {.session_expiry_ns = 60});
@@ -408,6 +434,7 @@ TEST_CASE("sessions that expire together are closed over several batches") {
   for (const std::int64_t now_ns : {10, 100, 101, 102}) {
     sequencer.do_work({.real_ns = now_ns, .steady_ns = now_ns});
     pool.publish_committed(pool.sealed());
+    pool.publish_executed(0, pool.sealed());
   }
   CHECK(pool.sealed() == 3);
   CHECK(sequencer.last_seq() == 300);

@@ -239,7 +239,7 @@ std::vector<Key> make_config_keys() {
       integer("batches", "max_bytes", &NodeConfig::max_batch_bytes, 16 << 10, batch_bytes_limit,
               "Maximum size of a batch. The node raises it to fit the largest request."),
       integer("batches", "seal_depth", &NodeConfig::seal_depth, 1, 64,
-              "Keep adding requests to the current batch while this many earlier batches await commit."),
+              "Keep adding requests to the current batch while this many earlier batches have not executed."),
       integer("batches", "idle_checkpoint_ms", &NodeConfig::idle_checkpoint_ms, 10, 86'400'000,
               "Longest time for which requests stay unhashed. An idle or lightly loaded node then appends a checkpoint "
               "record."),

@@ -76,7 +76,7 @@ struct NodeConfig {
 
   std::uint32_t batch_buffers = 16;
   std::uint32_t max_batch_bytes = 1 << 20;
-  std::uint32_t seal_depth = 2;             ///< Keep filling the current batch while this many batches await commit.
+  std::uint32_t seal_depth = 2;             ///< Keep filling the current batch while this many have not executed.
   std::uint32_t idle_checkpoint_ms = 1000;  ///< Longest time from a batch to the next checkpoint.
   std::uint64_t segment_bytes = 64 << 20;
   bool journal_pack = true;  ///< Pack full segments. Not configurable from a file.

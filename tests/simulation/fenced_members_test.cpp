@@ -158,7 +158,12 @@ TEST_CASE("a member whose state differs still counts toward the quorum and recov
     REQUIRE_MESSAGE(cluster.serves(100), members.describe());
     CHECK(members.leader() == 3 - dead - wrong);
 
+    // Only a member that has caught up can confirm the leader's state.
     members.start(dead);
+    const consensus::Index committed = members.status(*members.leader())->commit_index;
+    REQUIRE(cluster.wait([&] { return members.status(dead).value_or(consensus::Status()).applied_index > committed; }));
+    REQUIRE(cluster.serves(100));
+
     cluster.bias[wrong] = 0;
     cluster.unfence_next();
     CHECK_FALSE(cluster.is_fenced(wrong));
@@ -369,7 +374,7 @@ TEST_CASE("a member that has missed the upgrade to a fix, and cannot replay the 
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t late = Roles(cluster).follower;
-  cluster.test_clients.kill(late);
+  cluster.test_clients.kill(late, SimulatedMembers::Crash::process_crash);  // A power cut could take its hashes.
   cluster.bias[late] = 1;
   cluster.upgrade_to_fix();
   REQUIRE(cluster.serves(100));

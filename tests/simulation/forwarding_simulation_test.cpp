@@ -24,7 +24,7 @@ void found_behind_one_address(SimulatedMembers& members, std::uint64_t seed) {
 
 TEST_CASE("clients of a load balancer lose and repeat nothing under crashes and partitions") {
   std::uint64_t forwarded_replies = 0;
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 4); ++seed) {
+  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 6); ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(campaign_application(), 0, seed);
     found_behind_one_address(members, seed);

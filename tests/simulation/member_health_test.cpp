@@ -170,10 +170,79 @@ TEST_CASE_FIXTURE(Fixture, "a leader keeps leading if no quorum would be faster 
   heal_and_check();
 }
 
+/// Every member needs three election timeouts for its next batches, as with a slow handler.
+struct SlowHandlers : Fixture {
+  static constexpr std::int64_t handler_ns = 3 * election_ns;
+
+  SlowHandlers() { members.set_idling(SimulatedMembers::Idling::sleep); }
+  void begin_handler() {
+    for (std::uint32_t i = 0; i < 3; ++i) members.pause_executors(i, handler_ns);
+  }
+};
+
+TEST_CASE_FIXTURE(SlowHandlers, "slow handlers let batches grow, and neither cause an election nor end a session") {
+  FakeNetwork& network = members.at(leader).network();
+  io::ConnectionId connection = network.connect();
+  client::Session session;
+  session.set_expiry_ms(300);
+  session.prepare_request({});
+  session.on_connected();
+  const auto keep_session = [&] {
+    const client::Instant now{std::chrono::nanoseconds(members.clock().steady_ns())};
+    read_all(session, network, connection, now, [](const client::Response&) {});
+    if (now >= session.heartbeat_deadline()) session.send_heartbeat(now);
+    if (!session.is_connected()) {
+      if (network.is_open(connection)) network.client_closes(connection);
+      connection = network.connect();
+      session.on_connected();
+    }
+    write_all(session, network, connection, now);
+    return session.id();
+  };
+  REQUIRE(run_until([&] { return keep_session() != 0; }, election_ns));
+  const std::uint64_t session_id = session.id();
+  const auto loses_session = [&] { return keep_session() != session_id; };
+  const consensus::Term term = members.status(leader)->term;
+
+  for (int handler = 0; handler != 6; ++handler) {
+    begin_handler();
+    REQUIRE_FALSE(run_until(loses_session, handler_ns));
+    // The sequencer may add an idle checkpoint.
+    const consensus::Status status = *members.status(leader);
+    CHECK(status.last_index - status.applied_index <= members.at(leader).config().seal_depth + 1);
+
+    REQUIRE_FALSE(run_until(loses_session, 300'000));
+  }
+
+  CHECK_FALSE(run_until(loses_session, handler_ns));
+  CHECK(members.status(leader)->term == term);
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(SlowHandlers, "a leader whose open batch waits for a slow handler hands over and stops") {
+  begin_handler();
+  run_for(election_ns);
+
+  const auto has_handed_over = [&] {
+    static_cast<void>(members.poll_shutdown(leader));
+    return members.status(leader)->role == consensus::Role::follower;
+  };
+  CHECK(run_until(has_handed_over, handler_ns));
+  REQUIRE(run_until([&] { return members.poll_shutdown(leader); }, handler_ns));
+
+  clients.on_member_crash(leader);
+  members.stop(leader);
+  members.start(leader);
+  heal_and_check();
+}
+
 TEST_CASE_FIXTURE(Fixture, "a far follower keeps up, gets each byte once and completes the quorum promptly") {
   constexpr std::int64_t round_trip_ns = 80'000'000;
   PeerFabric& fabric = members.fabric();
-  const auto lag = [&] { return members.status(leader)->last_index - members.status(third)->durable_index; };
+  const auto lag = [&] {
+    const consensus::Index last = members.status(leader)->last_index;  // The follower's status may be more recent.
+    return last - std::min(last, members.status(third)->durable_index);
+  };
   fabric.set_link(leader, second, {});
   run_for(10 * election_ns);
   const std::uint64_t bytes_per_second = fabric.bytes_sent(leader, second) * 1'000'000'000 / (10 * election_ns);

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # builds: examples/bank/bank
 """Measures the CPU time per bank request of each thread on the leader of three members, in the thread layout of a
-16-core host. Prints the rate at which the busiest thread would fill a core. That rate is a model, not a measurement."""
+16-core host. Divides each thread's time into a cost for each batch and one for each request, and prints the rates at
+which the busiest thread would fill a core. Those rates are a model, not a measurement."""
 
 import argparse
 import collections
@@ -26,6 +27,13 @@ SETTINGS = {
 }
 WARM_UP_REQUESTS = 100_000
 BACKGROUND = "all others"
+CONNECTIONS = 16
+# The requests in flight. Fewer of them make smaller batches, which shows the cost of a batch.
+DEEP, SHALLOW = 4096, 512
+MODEL_BATCH_SIZES = 256, 1024, 4096
+
+# `cost_ns` is {row: nanoseconds per request}.
+Round = collections.namedtuple("Round", "rate batch_size cost_ns")
 
 
 def row_of(thread):
@@ -43,12 +51,15 @@ def cpu_times_ns(pid):
     return times
 
 
-def send_requests(cluster, leader, requests):
+def send_requests(cluster, leader, requests, in_flight=DEEP):
+    """Returns the rate."""
+    load = "--connections", str(CONNECTIONS), "--depth", str(in_flight // CONNECTIONS), "--warmup", "0"
     # A baseline of version 0.5 knows only the old name of --count.
-    load = "--connections", "16", "--depth", "256", "--warmup", "0", "--requests", str(requests)
+    load += "--requests", str(requests)
     result = json.loads(run(cluster.program, "bench", "--connect", cluster.address(leader), *load, "--json"))
     if result["replied"] != requests:
         sys.exit(f"bench_stages: {cluster.program} did not answer all requests: {result}")
+    return result["rate"]
 
 
 def warm_up(cluster):
@@ -59,12 +70,13 @@ def warm_up(cluster):
     send_requests(cluster, cluster.leader(), WARM_UP_REQUESTS)
 
 
-def measure(cluster, requests):
-    """Returns {row: nanoseconds per request} for one round."""
+def measure(cluster, requests, in_flight):
     leader = cluster.leader()
     pid = cluster.nodes[leader].process.pid
+    first_batch = cluster.wait_converged()
     before = cpu_times_ns(pid)
-    send_requests(cluster, leader, requests)
+    rate = send_requests(cluster, leader, requests, in_flight)
+
     cost_ns = collections.defaultdict(float)
     for (thread_id, name), time_ns in cpu_times_ns(pid).items():
         cost_ns[row_of(name)] += (time_ns - before.get((thread_id, name), 0)) / requests
@@ -72,12 +84,11 @@ def measure(cluster, requests):
         sys.exit(f"bench_stages: /proc/{pid}/task reports no CPU time; use a kernel with CONFIG_SCHED_INFO")
     if cluster.leader() != leader:
         sys.exit("bench_stages: the leader changed during a round; run again on an idle host")
-    cluster.wait_converged()
-    return cost_ns
+    return Round(rate, requests / (cluster.wait_converged() - first_batch), cost_ns)
 
 
 def measure_in_turn(programs, options):
-    """Returns {program's label: {row: median nanoseconds per request}}."""
+    """Returns the median Round for each (program's label, requests in flight)."""
     with contextlib.ExitStack() as stack:
         clusters = {}
         for label, program in programs.items():
@@ -87,22 +98,39 @@ def measure_in_turn(programs, options):
         rounds = collections.defaultdict(list)
         for number in range(1, options.rounds + 1):
             for label, cluster in clusters.items():
-                cost_ns = measure(cluster, options.requests)
-                rounds[label].append(cost_ns)
-                print(f"round {number}, {label}: {cost_ns['sequencer']:.0f} ns on the sequencer's thread", flush=True)
+                deep = measure(cluster, options.requests, DEEP)
+                rounds[label, DEEP].append(deep)
+                print(f"round {number}, {label}: {deep.rate:,.0f}/s in batches of {deep.batch_size:.0f}", flush=True)
+            rounds["lockstep", SHALLOW].append(measure(clusters["lockstep"], options.requests // 4, SHALLOW))
+    return {case: median_of(samples) for case, samples in rounds.items()}
+
+
+def median_of(rounds):
+    rates, batch_sizes, costs = zip(*rounds)
+    cost_ns = {row: statistics.median(each[row] for each in costs) for row in costs[0]}
+    return Round(statistics.median(rates), statistics.median(batch_sizes), cost_ns)
+
+
+def fit_costs(*rounds):
+    """Returns {row: (nanoseconds per batch, nanoseconds per request)}."""
+    batches_per_request = [1 / each.batch_size for each in rounds]
     return {
-        label: {row: statistics.median(each[row] for each in costs) for row in costs[0]}
-        for label, costs in rounds.items()
+        row: statistics.linear_regression(batches_per_request, [each.cost_ns[row] for each in rounds])
+        for row in sorted(rounds[0].cost_ns.keys() - {BACKGROUND})
     }
 
 
-def print_model(cost_ns):
-    busiest = max(cost_ns.keys() - {BACKGROUND}, key=cost_ns.get)
-    print(
-        f"\nMODEL, not measured: the busiest thread, {busiest}, would fill a core at {1000 / cost_ns[busiest]:.1f} "
-        "million requests per second.\nThat assumes the same costs on separate cores, no waiting for other threads, "
-        "and a disk and a network that keep up."
-    )
+def print_model(report, deep, shallow):
+    costs = fit_costs(deep, shallow)
+    print(f"\nThe costs that fit batches of {shallow.batch_size:.0f} and of {deep.batch_size:.0f} requests:")
+    rows = [(row, round(batch_ns / 1000), round(request_ns)) for row, (batch_ns, request_ns) in costs.items()]
+    report.table("costs", ("thread", "batch_us", "request_ns"), rows)
+
+    print("\nMODEL, not measured: the rate at which the busiest thread would fill a core.")
+    for size in MODEL_BATCH_SIZES:
+        cost_ns, busiest = max((batch_ns / size + request_ns, row) for row, (batch_ns, request_ns) in costs.items())
+        print(f"  Batches of {size:,}: {1000 / cost_ns:.1f} million requests per second ({busiest})")
+    print("That assumes the same costs on separate cores, no waiting, and a disk and a network that keep up.")
 
 
 def main():
@@ -117,17 +145,21 @@ def main():
     if options.baseline:
         programs["baseline"] = options.baseline
     medians = measure_in_turn(programs, options)
-    ours = medians["lockstep"]
-    print("\nMedian CPU time per request on the leader, with 4,096 requests in flight:")
-    Report(options.out).table(
+    ours = medians["lockstep", DEEP]
+
+    report = Report(options.out)
+    print(f"\nMedian CPU time per request on the leader, with {DEEP:,} requests in flight:")
+    report.table(
         "stages",
-        ("thread", *(f"{label}_ns" for label in medians)),
-        [(row, *(round(cost_ns[row]) for cost_ns in medians.values())) for row in sorted(ours)],
+        ("thread", *(f"{label}_ns" for label in programs)),
+        [(row, *(round(medians[label, DEEP].cost_ns[row]) for label in programs)) for row in sorted(ours.cost_ns)],
     )
     if options.baseline:
-        ratio = ours["sequencer"] / medians["baseline"]["sequencer"]
-        print(f"\nThe sequencer's thread takes {ratio:.2f} of the baseline's time.")
-    print_model(ours)
+        baseline = medians["baseline", DEEP]
+        ratio = ours.cost_ns["sequencer"] / baseline.cost_ns["sequencer"]
+        print(f"\nThe rate is {ours.rate / baseline.rate:.2f} times the baseline's.")
+        print(f"The sequencer's thread takes {ratio:.2f} of the baseline's time.")
+    print_model(report, ours, medians["lockstep", SHALLOW])
 
 
 if __name__ == "__main__":

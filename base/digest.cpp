@@ -57,7 +57,7 @@ std::optional<Digest> Digest::from_hex(std::string_view text) {
   return {hash.low, hash.high};
 }
 
-std::uint64_t xxh3_64(std::span<const std::byte> bytes, std::uint64_t seed) {
+[[gnu::flatten]] std::uint64_t xxh3_64(std::span<const std::byte> bytes, std::uint64_t seed) {
   return XXH3_64bits_withSeed(bytes.data(), bytes.size(), seed);
 }
 

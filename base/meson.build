@@ -6,7 +6,7 @@ if host_machine.cpu_family() == 'x86_64'
   intrinsics_args = cpp.get_supported_arguments('-Wno-uninitialized', '-Wno-maybe-uninitialized')
   foreach name, flag : {'avx2': '-mavx2', 'avx512': '-mavx512f'}
     bulk_hash_libs += static_library('lockstep_digest_' + name, 'digest_bulk.cpp',
-      cpp_args: [flag, '-DLOCKSTEP_BULK_HASH=bulk_hash_' + name] + intrinsics_args,
+      cpp_args: [flag, '-funroll-loops', '-DLOCKSTEP_BULK_HASH=bulk_hash_' + name] + intrinsics_args,
       dependencies: [root_dep, xxhash_dep])
   endforeach
 endif

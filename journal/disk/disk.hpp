@@ -38,8 +38,9 @@ enum class OpenMode {
 };
 
 enum class WriteMode {
-  plain,   ///< The data is durable only after a later sync.
-  synced,  ///< The data is durable on completion (RWF_DSYNC). Other writes to the file may not be.
+  plain,       ///< The data is durable only after a later sync.
+  synced,      ///< The data is durable on completion (RWF_DSYNC). Other writes to the file may not be.
+  background,  ///< Like `plain`, but another thread starts the write. That is slower, but costs the caller less.
 };
 
 class Pacer;

@@ -2,7 +2,6 @@
 #include "journal/format/block.hpp"
 
 #include <algorithm>
-#include <array>
 #include <cstring>
 
 #include "lockstep/detail/assert.hpp"
@@ -142,14 +141,11 @@ bool is_consistent_group(const BlockHeader& block, std::span<const std::byte> pa
   return bytes == payload.size() && position == position_after(batch_header_of(block));
 }
 
-/// Fills at most one sector. For a few KiB, memset() would use a string instruction, which is slow to start.
+/// Above 2 KiB, glibc's memset() would use a string instruction, which is slow to start.
 void fill_with_padding(std::span<std::byte> bytes) {
-  static const auto sector = [] {
-    std::array<std::byte, disk_block_bytes> padding;
-    padding.fill(journal_padding);
-    return padding;
-  }();
-  if (!bytes.empty()) std::memcpy(bytes.data(), sector.data(), bytes.size());
+  constexpr std::size_t piece_bytes = 2048;
+  for (std::size_t at = 0; at < bytes.size(); at += piece_bytes)
+    std::memset(&bytes[at], std::to_integer<int>(journal_padding), std::min(piece_bytes, bytes.size() - at));
 }
 
 }  // namespace

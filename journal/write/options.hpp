@@ -16,8 +16,9 @@ struct JournalOptions {
   std::uint32_t max_record_bytes = 256 << 10;
   std::uint32_t preallocated_segments = 2;
   std::int64_t mark_after_ns = 1'000'000;
-  std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
-  std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
+  std::int64_t replicated_mark_after_ns = 20'000'000;  ///< See JournalWriter::set_replicated().
+  std::int64_t space_retry_ns = 1'000'000'000;         ///< Preallocation retry interval on a full disk.
+  std::uint8_t build_id[32] = {};                      ///< Program hash, for diagnostics only.
   /// With `fsync`: if true, a block is written and synced in one operation when no other block is in flight.
   /// written_index() then advances only once that block is durable.
   bool synced_writes = false;

@@ -180,7 +180,7 @@ inline std::int64_t JournalWriter::group_due_ns() const {
 }
 
 /// Returns true if a block with batches can be submitted now. Otherwise starts what must precede it.
-bool JournalWriter::begin_block(std::size_t payload_bytes) {
+[[gnu::always_inline]] inline bool JournalWriter::begin_block(std::size_t payload_bytes) {
   if (stage_ != Stage::open || failure_) return false;
   if (!fits(block_total_bytes(payload_bytes))) {
     stage_ = Stage::seal_pending;
@@ -276,6 +276,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   // A synced write makes only its own block durable, so it can replace a sync only if all earlier blocks are durable.
   const bool replaces_sync = options_.synced_writes && syncs_each_write() && all_durable();
   slot.mode = replaces_sync ? WriteMode::synced : WriteMode::plain;
+  if (durability() == Durability::none) slot.mode = WriteMode::background;
   ++submitted_;
   if (slot.mode == WriteMode::synced) begin_sync({submitted_, position_.index, position_.chain});
   slot.offset = offset_;
@@ -313,15 +314,14 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
 }
 
 int JournalWriter::poll(std::int64_t now_ns) {
-  polled_at_ns_ = now_ns;
   int done = reap(now_ns);
   if (failure_) return done;
   if (truncate_target_) done += advance_truncation();
   if (stage_ != Stage::open) done += switch_segment();
   if (has_waiting_blocks()) done += submit_waiting();
   if (now_ns >= sync_due_ns()) done += sync_written();
-  if (needs_mark()) done += mark_when_idle(now_ns);
-  done += start_maintenance();
+  if (now_ns >= mark_due_ns()) done += submit_mark();
+  if (needs_maintenance()) done += start_maintenance();
   if (needs_segment() && now_ns >= preallocator_.retry_at_ns()) done += start_preallocation();
   if (may_zero_next_segment()) done += zero_next_segment();
   if (!packing_.empty()) done += start_packing();
@@ -369,12 +369,6 @@ int JournalWriter::advance_tasks() {
   return 1;
 }
 
-int JournalWriter::reap(std::int64_t now_ns) {
-  const std::span<const DiskCompletion> completions = disk_->poll();
-  if (!completions.empty()) finish_operations(completions, now_ns);
-  return static_cast<int>(completions.size());
-}
-
 [[gnu::noinline]] void JournalWriter::finish_operations(std::span<const DiskCompletion> completions,
                                                         std::int64_t now_ns) {
   for (const DiskCompletion& completion : completions) {
@@ -397,7 +391,7 @@ int JournalWriter::reap(std::int64_t now_ns) {
   }
 }
 
-void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
+[[gnu::always_inline]] inline void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
   if (failure_) return;
   if (result != static_cast<std::int64_t>(slot.total_bytes))
     return fail_with(fmt::format("write block {} at offset {} of {}/{}: {}", slot.block_no, slot.offset, directory_,
@@ -414,7 +408,7 @@ void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
   }
 }
 
-void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
+[[gnu::always_inline]] inline void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
   sync_running_ = false;
   if (failure_) return;
   if (result != 0)
@@ -469,12 +463,15 @@ int JournalWriter::switch_segment() {
   return 1;
 }
 
-inline bool JournalWriter::needs_mark() const {
-  return !failure_ && !tail_marked_ && !has_waiting_batches() && stage_ == Stage::open && all_durable();
+/// Returns when a MARK should be written, or INT64_MAX if the tail needs none or is not durable.
+inline std::int64_t JournalWriter::mark_due_ns() const {
+  const bool needs_mark =
+      all_durable() && !tail_marked_ && !has_waiting_batches() && stage_ == Stage::open && !failure_;
+  if (!needs_mark) return INT64_MAX;
+  return closing_ ? INT64_MIN : idle_since_ns_ + mark_after_ns_;
 }
 
-int JournalWriter::mark_when_idle(std::int64_t now_ns) {
-  if (!closing_ && now_ns - idle_since_ns_ < options_.mark_after_ns) return 0;
+int JournalWriter::submit_mark() {
   if (fits(block_total_bytes(0))) {
     submit_control(BlockType::mark, {});
     ++counters_.marks;
@@ -572,12 +569,14 @@ int JournalWriter::advance_truncation() {
   return 1;
 }
 
-int JournalWriter::start_maintenance() {
-  if (failure_ || maintenance_running_) return 0;
+inline bool JournalWriter::needs_maintenance() const {
+  if (failure_ || maintenance_running_) return false;
   // close() stores the pending requests itself, but a truncation cannot finish without its update.
   const bool serves_requests = !closing_ || truncate_target_;
-  const bool is_due = preallocator_.is_created() || (serves_requests && maintenance_.due(durable_index_));
-  if (!is_due) return 0;
+  return preallocator_.is_created() || (serves_requests && maintenance_.due(durable_index_));
+}
+
+int JournalWriter::start_maintenance() {
   maintenance_running_ = true;
   const std::uint64_t newest_segment_id = preallocator_.begin_hard_state_update();
   maintenance_.begin(next_hard_state(newest_segment_id));
@@ -593,9 +592,9 @@ void JournalWriter::finish_maintenance() {
 }
 
 std::int64_t JournalWriter::deadline_ns() const {
-  std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
+  std::int64_t deadline = all_durable() ? mark_due_ns() : sync_due_ns();
   if (needs_segment()) deadline = std::min(deadline, preallocator_.retry_at_ns());
-  return std::min({deadline, group_due_ns(), sync_due_ns()});
+  return group_.empty() ? deadline : std::min(deadline, group_due_ns());
 }
 
 Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {

@@ -12,7 +12,7 @@
 /// | none       | the last append   | for group_interval_ns             | at most sync_interval_ns apart |
 ///
 /// A full segment ends with a SEAL block, which is durable before the next segment is written. SegmentPreallocator
-/// supplies the segments. When space runs out, can_append() returns false. About 1 ms after the last batch becomes
+/// supplies the segments. When space runs out, can_append() returns false. Soon after the last batch becomes
 /// durable, a MARK block records that fact, so later corruption is not mistaken for a torn tail.
 ///
 /// Single-threaded. No other component may submit calls to the same Disk. append() and poll() allocate only at segment
@@ -66,6 +66,11 @@ class JournalWriter {
   /// its block header are written as one piece, as Disk::register_buffer() requires.
   void use_batch_memory(std::span<std::byte> memory) { batch_memory_ = memory; }
 
+  /// Declares whether peers can repair the journal's tail. If so, a MARK waits for a longer pause between batches.
+  void set_replicated(bool is_replicated) {
+    mark_after_ns_ = is_replicated ? options_.replicated_mark_after_ns : options_.mark_after_ns;
+  }
+
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
   void set_commit_index(std::uint64_t index) { commit_index_ = std::max(commit_index_, index); }
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
@@ -83,7 +88,14 @@ class JournalWriter {
   /// was requested since the last call.
   [[nodiscard]] bool is_steady() const { return stage_ == Stage::open && !held_ && !truncate_target_ && !failure_; }
   /// Handles completions only, which is cheap if there are none. Call poll() next if the result is not 0.
-  int reap(std::int64_t now_ns);
+  int reap(std::int64_t now_ns) {
+    polled_at_ns_ = now_ns;
+    if (outstanding_ == 0) return 0;
+
+    const std::span<const DiskCompletion> completions = disk_->poll();
+    if (!completions.empty()) finish_operations(completions, now_ns);
+    return static_cast<int>(completions.size());
+  }
   /// Returns the monotonic time by which poll() must run even without a completion, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const;
 
@@ -213,11 +225,12 @@ class JournalWriter {
   int start_preallocation();
   [[nodiscard]] bool may_zero_next_segment() const;
   int zero_next_segment();
+  [[nodiscard]] bool needs_maintenance() const;
   int start_maintenance();
   int advance_truncation();
   void finish_maintenance();
-  int mark_when_idle(std::int64_t now_ns);
-  [[nodiscard]] bool needs_mark() const;
+  int submit_mark();
+  [[nodiscard]] std::int64_t mark_due_ns() const;
   void fail_with(const std::string& what);
 
   Disk* disk_;
@@ -275,6 +288,7 @@ class JournalWriter {
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
   std::int64_t idle_since_ns_ = 0;
+  std::int64_t mark_after_ns_ = options_.mark_after_ns;
   bool closing_ = false;
 
   /// A background task is updating the hard state and pruning segments. At most one runs at a time.

@@ -139,6 +139,23 @@ TEST_CASE("one durability marker (MARK block) is written 1 ms after the last bat
   CHECK(run.run->writer().deadline_ns() == INT64_MAX);
 }
 
+TEST_CASE("a durability marker waits longer only while peers can repair the tail") {
+  Run run;
+  const auto marks_after = [&](std::int64_t pause_ns) {
+    REQUIRE(run.run->append_durable(1));
+    run.run->advance(pause_ns);
+    for (int i = 0; i < 5; ++i) run.run->poll();
+    return run.run->writer().counters().marks;
+  };
+
+  run.run->writer().set_replicated(true);
+  CHECK(marks_after(10'000'000) == 0);
+  CHECK(marks_after(20'000'000) == 1);
+
+  run.run->writer().set_replicated(false);
+  CHECK(marks_after(1'000'000) == 2);
+}
+
 TEST_CASE("close() writes a durability marker, or an end-of-segment block if the segment is full") {
   Run run;
   REQUIRE(run.run->append_random());

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "journal/disk/disk.hpp"
 
+#include <array>
 #include <cerrno>
 #include <chrono>
 #include <csignal>
@@ -107,7 +108,7 @@ TEST_CASE("concurrent writes each complete once with their own token") {
       std::memset(&pages[i], static_cast<int>(i), sizeof(Page));
       const iovec piece{&pages[i], sizeof(Page)};
       disk.submit_write(file, i * sizeof(Page), {&piece, 1}, 1000 + i,
-                        i % 2 == 0 ? WriteMode::plain : WriteMode::synced);
+                        std::array{WriteMode::plain, WriteMode::synced, WriteMode::background}[i % 3]);
     }
     for (const auto& [token, result] : results_of(*reactor, count)) CHECK(result == sizeof(Page));
     disk.close(file);

@@ -30,11 +30,11 @@ void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const 
     if (list.size() == 1 && at < registered_.size()) {
       io_uring_prep_write_fixed(entry, static_cast<int>(file), list[0].iov_base, static_cast<unsigned>(list[0].iov_len),
                                 offset, 0);
-      entry->rw_flags = write_flags_of(mode);
-      return;
+    } else {
+      io_uring_prep_writev(entry, static_cast<int>(file), list.data(), static_cast<unsigned>(list.size()), offset);
     }
-    io_uring_prep_writev2(entry, static_cast<int>(file), list.data(), static_cast<unsigned>(list.size()), offset,
-                          write_flags_of(mode));
+    entry->rw_flags = write_flags_of(mode);
+    if (mode == WriteMode::background) io_uring_sqe_set_flags(entry, IOSQE_ASYNC);
   });
 }
 

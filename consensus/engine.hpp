@@ -184,13 +184,16 @@ class Engine {
   /// value might not cover every committed entry that this node acknowledged.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
-  [[nodiscard]] virtual const Status& status() const = 0;
+  [[nodiscard]] const Status& status() const { return status_; }
   /// Returns the latest membership in the log, even if uncommitted.
   [[nodiscard]] virtual const Membership& membership() const = 0;
   /// Returns null if the log does not hold the entry. The result is valid until the next event.
   [[nodiscard]] virtual const Entry* entry(Index index) const = 0;
   /// Returns the replication progress of `member`, or nullopt if it is unknown or this node is not the leader.
   [[nodiscard]] virtual std::optional<PeerProgress> progress(NodeId member) const = 0;
+
+ protected:
+  Status status_;  ///< An implementation updates it at the end of each call.
 };
 
 }  // namespace lockstep::consensus

@@ -123,6 +123,22 @@ Result<void> RaftAdapter::timeout(Update& update) {
   return step(event, "cannot process Raft timeout", update);
 }
 
+/// libraft hands submitted entries back within the same step, so their payloads need no copy.
+Result<Index> RaftAdapter::append_batches(std::span<const Descriptor> batches, Update& update) {
+  const Term current_term = term();
+  lent_entries_.clear();
+  for (const Descriptor& batch : batches)
+    lent_entries_.push_back({current_term, RAFT_COMMAND, {const_cast<Descriptor*>(&batch), sizeof batch}, this});
+
+  const Index first = log_.last_index() + 1;
+  raft_event event{};
+  event.type = RAFT_SUBMIT;
+  event.submit.entries = lent_entries_.data();
+  event.submit.n = static_cast<unsigned>(lent_entries_.size());
+  LOCKSTEP_TRY(try_step(event, "cannot submit batches", update));
+  return first;
+}
+
 Result<Index> RaftAdapter::append(std::span<const Entry> entries, const char* what, Update& update) {
   const Index first = raft_last_index(&raft_) + 1;
   RaftEntries submitted(entries);
@@ -266,16 +282,14 @@ Index RaftAdapter::snapshot_sent_to(NodeId peer) const {
   return sent == snapshot_sent_to_.end() ? 0 : sent->second;
 }
 
-Result<void> RaftAdapter::try_step(raft_event& event, const char* what, Update& update) {
+[[gnu::flatten]] Result<void> RaftAdapter::try_step(raft_event& event, const char* what, Update& update) {
   event.time = now_ms_;
   raft_update output{};
   if (const int failed = raft_step(&raft_, &event, &output); failed != 0) return error_of(failed, what);
   if ((output.flags & (raft_update_term | raft_update_vote)) != 0) report_vote(update);
   if ((output.flags & raft_update_entries) != 0) report_entries(output, update);
   if ((output.flags & raft_update_snapshot) != 0) report_install(output, update);
-  if ((output.flags & raft_update_messages) != 0)
-    for (const raft_message& message : std::span(output.messages.batch, output.messages.n))
-      report_message(message, update);
+  if ((output.flags & raft_update_messages) != 0) report_messages(event, output, update);
   if ((output.flags & raft_update_commit) != 0) advance_commit_index();
   return {};
 }
@@ -292,7 +306,7 @@ std::unexpected<Error> RaftAdapter::stop(const char* what) {
   return error;
 }
 
-std::unexpected<Error> RaftAdapter::error_of(int raft_error, const char* what) const {
+[[gnu::cold, gnu::noinline]] std::unexpected<Error> RaftAdapter::error_of(int raft_error, const char* what) const {
   return fail(code_of(raft_error),
               fmt::format("{}: {} (term {}, last entry {}, committed {})", what, raft_strerror(raft_error),
                           raft_current_term(&raft_), log_.last_index(), commit_index_));
@@ -305,19 +319,20 @@ void RaftAdapter::report_vote(Update& update) {
   update.vote = vote;
 }
 
-void RaftAdapter::report_entries(const raft_update& output, Update& update) {
-  Append append{0, output.entries.index, {}};
+[[gnu::noinline, gnu::flatten]] void RaftAdapter::report_entries(const raft_update& output, Update& update) {
+  Append& append = update.appends.emplace_back();
+  append.first_index = output.entries.index;
   append.entries.reserve(output.entries.n);
   for (const raft_entry& entry : std::span(output.entries.batch, output.entries.n))
     append.entries.push_back(from_raft(entry));
-  raft_free(output.entries.batch[0].batch);
+  if (output.entries.batch != lent_entries_.data()) raft_free(output.entries.batch[0].batch);
+
   log_.replace_from(append.first_index, append.entries);
   if (options_.rules.clamp_in_flight) in_flight_.truncate(append.first_index);
   append.ticket = in_flight_.begin(log_.last_index());
-  update.appends.push_back(std::move(append));
 }
 
-void RaftAdapter::report_install(const raft_update& output, Update& update) {
+[[gnu::noinline]] void RaftAdapter::report_install(const raft_update& output, Update& update) {
   raft_snapshot_metadata metadata = output.snapshot.metadata;
   raft_configuration_close(&metadata.configuration);
   raft_free(output.snapshot.chunk.base);
@@ -333,7 +348,18 @@ void RaftAdapter::advance_commit_index() {
   if (index > commit_index_ || !options_.rules.monotonic_commit) commit_index_ = index;
 }
 
-void RaftAdapter::report_message(const raft_message& message, Update& update) {
+/// A driver that sends the entries itself needs the append requests of new batches only in place of heartbeats.
+void RaftAdapter::report_messages(const raft_event& cause, const raft_update& output, Update& update) {
+  const bool are_heartbeats =
+      options_.in_flight_entries == 0 && cause.type == RAFT_SUBMIT && cause.submit.entries[0].type == RAFT_COMMAND;
+  const bool omits_requests = are_heartbeats && now_ms_ < next_heartbeat_ms_;
+  if (are_heartbeats && !omits_requests) next_heartbeat_ms_ = now_ms_ + options_.heartbeat_ms / 3;
+
+  for (const raft_message& message : std::span(output.messages.batch, output.messages.n))
+    if (!omits_requests || message.type != RAFT_APPEND_ENTRIES) report_message(message, update);
+}
+
+[[gnu::noinline]] void RaftAdapter::report_message(const raft_message& message, Update& update) {
   switch (message.type) {
     case RAFT_REQUEST_VOTE: {
       if (!may_campaign()) return;

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <deque>
 #include <map>
+#include <vector>
 
 #include "consensus/descriptor_log.hpp"
 #include "consensus/engine.hpp"
@@ -72,7 +73,8 @@ class RaftAdapter {
   Result<void> installed(Update& update);
   Result<void> timeout(Update& update);
 
-  /// Appends `entries` to the leader's log, and returns the index of the first one.
+  /// Appends entries to the leader's log, and returns the index of the first one.
+  Result<Index> append_batches(std::span<const Descriptor> batches, Update& update);
   Result<Index> append(std::span<const Entry> entries, const char* what, Update& update);
   /// Notifies libraft that the membership entry at `index` is committed.
   Result<void> commit_membership(Index index, Update& update);
@@ -130,6 +132,7 @@ class RaftAdapter {
   void report_vote(Update& update);
   void report_entries(const raft_update& output, Update& update);
   void report_install(const raft_update& output, Update& update);
+  void report_messages(const raft_event& cause, const raft_update& output, Update& update);
   void report_message(const raft_message& message, Update& update);
   void advance_commit_index();
 
@@ -137,12 +140,14 @@ class RaftAdapter {
   ::raft raft_{};
   std::optional<Error> fatal_error_;  ///< The error that stopped the engine. All later calls return it.
   std::uint64_t now_ms_ = 0;
+  std::uint64_t next_heartbeat_ms_ = 0;  ///< See report_messages().
   bool may_lead_ = true;
   bool lost_unsynced_ = false;
   Index recovery_target_index_ = 0;
   Term recovery_target_term_ = 0;
   HardVote vote_;
   Index commit_index_ = 0;
+  std::vector<raft_entry> lent_entries_;  ///< Their payloads belong to the caller of append_batches().
   DescriptorLog log_;
   AppendsInFlight in_flight_;
   std::optional<Snapshot> snapshot_;

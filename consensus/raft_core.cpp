@@ -34,7 +34,6 @@ class RaftCore final : public Engine {
   void start_recovery() override;
   void limit_recovery_target(Term term, Index last_index) override;
 
-  [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return raft_.membership(); }
   [[nodiscard]] const Entry* entry(Index index) const override {
     return raft_.log().holds(index) ? &raft_.log().at(index) : nullptr;
@@ -53,6 +52,7 @@ class RaftCore final : public Engine {
   void restore_applied(const SnapshotMark& mark);
   /// Runs at the end of an Engine call. Appends a no-op entry if this node was just elected, and refreshes the status.
   Result<void> finish(Update& update);
+  Result<void> begin_term(Update& update);
   void refresh();
 
   RaftOptions options_;
@@ -66,8 +66,6 @@ class RaftCore final : public Engine {
   Index promoted_index_ = 0;
   Index applied_index_ = 0;
   std::vector<CommittedMembership> memberships_;  ///< The snapshot's membership and all that were applied after it.
-  Status status_;
-  std::vector<Entry> submitted_;  ///< Scratch space for submit().
 };
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options) {
@@ -150,7 +148,7 @@ Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& up
   return finish(update);
 }
 
-Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& update) {
+[[gnu::flatten]] Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_TRY(raft_.persisted(ticket, update));
   LOCKSTEP_TRY(receiver_.start_deferred_election(update));
@@ -174,12 +172,11 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   return finish(update);
 }
 
-Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) {
+[[gnu::flatten]] Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches,
+                                                Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_ASSERT(!batches.empty(), "submit() requires at least one batch");
-  submitted_.clear();
-  for (const Descriptor& descriptor : batches) submitted_.push_back(batch_entry(raft_.term(), descriptor));
-  auto first = LOCKSTEP_TRY(raft_.append(submitted_, "cannot submit batches", update));
+  auto first = LOCKSTEP_TRY(raft_.append_batches(batches, update));
   LOCKSTEP_TRY(finish(update));
   return first;
 }
@@ -320,19 +317,25 @@ void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (raft_.limit_recovery_target(term, last_index)) refresh();
 }
 
-Result<void> RaftCore::finish(Update& update) {
-  // Start every term with a no-op entry: applying it proves that the leader has applied all acknowledged
-  // writes. libraft appends one itself only if there are uncommitted entries.
-  if (raft_.leads() && no_op_term_ != raft_.term()) {
-    no_op_term_ = raft_.term();
-    receiver_.forget_rejections();
-    promoted_ = 0;  // Committing the no-op entry also commits any earlier promotion to voter, so stop tracking it.
-    if (raft_.log().last_index() < raft_.log().first_index() ||
-        raft_.log().at(raft_.log().last_index()).term != no_op_term_) {
-      const Entry no_op = no_op_entry(no_op_term_);
-      LOCKSTEP_TRY(raft_.append({&no_op, 1}, "cannot append the new leader's no-op entry", update));
-    }
-  }
+inline Result<void> RaftCore::finish(Update& update) {
+  refresh();
+  const bool is_new_leader = status_.role == Role::leader && no_op_term_ != status_.term;
+  return is_new_leader ? begin_term(update) : Result<void>{};
+}
+
+/// Starts the term with a no-op entry: applying it proves that the leader has applied all acknowledged writes. libraft
+/// appends one itself only if there are uncommitted entries.
+[[gnu::noinline]] Result<void> RaftCore::begin_term(Update& update) {
+  no_op_term_ = raft_.term();
+  receiver_.forget_rejections();
+  promoted_ = 0;  // Committing the no-op entry also commits any earlier promotion to voter, so stop tracking it.
+
+  const DescriptorLog& log = raft_.log();
+  const bool has_entry_of_term = log.holds(log.last_index()) && log.at(log.last_index()).term == no_op_term_;
+  if (has_entry_of_term) return {};
+
+  const Entry no_op = no_op_entry(no_op_term_);
+  LOCKSTEP_TRY(raft_.append({&no_op, 1}, "cannot append the new leader's no-op entry", update));
   refresh();
   return {};
 }
@@ -341,8 +344,8 @@ Result<void> RaftCore::finish(Update& update) {
   raft_.refresh();
   status_.role = raft_.role();
   status_.term = raft_.term();
-  status_.leader = raft_.leads() ? options_.id : leader_of(raft_.state());
-  status_.settled = raft_.leads() && settled_term_ == status_.term;
+  status_.leader = status_.role == Role::leader ? options_.id : leader_of(raft_.state());
+  status_.settled = status_.role == Role::leader && settled_term_ == status_.term;
   status_.transferring_to = raft_transferee(&raft_.state());
   status_.installing = raft_.is_installing();
   status_.recovering = raft_.is_recovering();

@@ -257,8 +257,10 @@ void RaftReceiver::anchor_at_snapshot(AppendRequest& request) const {
 
 Result<void> RaftReceiver::on(NodeId peer, const AppendReply& reply, Update& update) {
   LOCKSTEP_TRY(deliver_reply(peer, reply, update));
+  if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0) return {};
+
   const Index sent = raft_.snapshot_sent_to(peer);
-  if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || sent == 0) return {};
+  if (sent == 0) return {};
   // The peer rejected an append, and its log may still end before the snapshot that was sent to it. If so, the snapshot
   // never arrived. Give libraft a rejection at the snapshot's index, so that it resends without waiting for a timeout.
   if (reply.rejected_index <= sent || reply.last_index >= sent) return {};
@@ -268,14 +270,14 @@ Result<void> RaftReceiver::on(NodeId peer, const AppendReply& reply, Update& upd
 /// Returns true if, for two election timeouts, `peer` has kept rejecting entries that it acknowledged earlier. A single
 /// rejection may just be a delayed message.
 bool RaftReceiver::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
-  if (reply.last_index >= matched) rejects_since_ms_.erase(peer);
+  if (reply.last_index >= matched && !rejects_since_ms_.empty()) rejects_since_ms_.erase(peer);
   if (reply.rejected_index == 0 || reply.rejected_index > matched) return false;
   const std::uint64_t since_ms = rejects_since_ms_.emplace(peer, raft_.now_ms()).first->second;
   return options_.rules.step_down_on_lost_entries &&
          raft_.now_ms() - since_ms >= 2 * std::uint64_t{raft_.state().election_timeout};
 }
 
-Result<void> RaftReceiver::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
+[[gnu::flatten]] Result<void> RaftReceiver::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
   const std::optional<Index> before = raft_.match_index(peer);
   if (raft_.leads() && before && term == raft_.term()) {
@@ -292,8 +294,8 @@ Result<void> RaftReceiver::deliver_reply(NodeId peer, const AppendReply& reply, 
   LOCKSTEP_TRY(raft_.deliver(peer, message, update));
   // If a slow peer has just stored the last entry, and that entry is already committed, send the commit index now.
   // Otherwise the peer could not apply the entry until the next heartbeat.
-  const Index last_index = raft_.last_index();
-  const bool is_late = raft_.leads() && before && *before < last_index && last_index <= committed &&
+  const Index last_index = raft_.log().last_index();
+  const bool is_late = last_index <= committed && raft_.leads() && before && *before < last_index &&
                        raft_.match_index(peer) == last_index;
   if (is_late) raft_.send_commit_index(peer, update);
   return {};
@@ -309,7 +311,7 @@ Result<void> RaftReceiver::on(NodeId peer, InstallRequest& request, Update& upda
   return raft_.deliver_snapshot(peer, std::move(request), update);
 }
 
-Result<void> RaftReceiver::on(NodeId peer, const ElectNow& request, Update& update) {
+[[gnu::noinline]] Result<void> RaftReceiver::on(NodeId peer, const ElectNow& request, Update& update) {
   if (!raft_.may_campaign() || raft_.is_recovering()) return {};
   if (options_.rules.campaign_once_durable && raft_.durable_index() < request.last_index) {
     // Postpone the election until the local log is durable. Give up after an election timeout, because the leader then

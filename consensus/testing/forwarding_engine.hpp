@@ -70,7 +70,6 @@ class ForwardingEngine : public Engine {
     inner_->limit_recovery_target(term, last_index);
     status_ = inner_->status();
   }
-  [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return inner_->membership(); }
   [[nodiscard]] const Entry* entry(Index index) const override { return inner_->entry(index); }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId member) const override { return inner_->progress(member); }
@@ -102,7 +101,6 @@ class ForwardingEngine : public Engine {
   }
 
   std::unique_ptr<Engine> inner_;
-  Status status_;
 };
 
 }  // namespace lockstep::consensus::testing

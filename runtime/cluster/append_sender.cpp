@@ -29,23 +29,27 @@ void AppendSender::send(const consensus::Message& message) {
       std::holds_alternative<consensus::InstallRequest>(message.body))
     return;
   // The next leader needs the commit index, so that it can free a batch buffer for the first entry of its term.
-  const auto found = streams_.find(message.peer);
-  const bool is_successor = std::holds_alternative<consensus::ElectNow>(message.body) && found != streams_.end();
-  if (is_successor && is_current(found->first, found->second))
-    send_due(found->first, found->second, /*flushes_commit_index=*/true);
+  Stream* const stream = find_stream(message.peer);
+  const bool is_successor = std::holds_alternative<consensus::ElectNow>(message.body) && stream != nullptr;
+  encoded_ = {};
+  if (is_successor && is_current(*stream)) send_due(*stream, /*flushes_commit_index=*/true);
   context_.peers.send(message, *this);
+}
+
+AppendSender::Stream* AppendSender::find_stream(NodeId peer) {
+  const auto found = std::ranges::find(streams_, peer, &Stream::peer);
+  return found == streams_.end() ? nullptr : &*found;
 }
 
 void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
   const std::optional<io::ConnectionId> connection = context_.peers.connection_to(peer);
   if (!connection) return;
-  const auto known = streams_.find(peer);
-  const bool is_same_connection =
-      known != streams_.end() && known->second.connection == *connection && known->second.term == request.term;
-  const bool continues =
-      is_same_connection && !known->second.is_rejected && !starts_elsewhere(peer, known->second, request);
-  Stream& stream = continues ? known->second : start_stream(peer, *connection, request, is_same_connection);
+  Stream* const known = find_stream(peer);
+  const bool is_same_connection = known != nullptr && known->connection == *connection && known->term == request.term;
+  const bool continues = is_same_connection && !known->is_rejected && !starts_elsewhere(*known, request);
+  Stream& stream = continues ? *known : start_stream(peer, *connection, request, is_same_connection);
   stream.commit_index = std::max(stream.commit_index, request.commit_index);
+  has_unsent_ = true;
   stream.is_requested = true;
   stream.requested_ms = context_.state.now_ms();
   stream.journal->has_failed = false;
@@ -53,9 +57,9 @@ void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
 
 /// The engine names an index after the stream's last batch if it has decided to send a snapshot. A request at the match
 /// index may only bring the commit index.
-inline bool AppendSender::starts_elsewhere(NodeId peer, Stream& stream, const AppendRequest& request) const {
+inline bool AppendSender::starts_elsewhere(Stream& stream, const AppendRequest& request) const {
   if (!stream.is_matched) {
-    const Index match_index = match_index_of(peer);
+    const Index match_index = match_index_of(stream.peer);
     if (match_index < stream.start)
       return request.previous_index != stream.start && request.previous_index != match_index;
     stream.is_matched = true;
@@ -66,66 +70,77 @@ inline bool AppendSender::starts_elsewhere(NodeId peer, Stream& stream, const Ap
 [[gnu::noinline]] AppendSender::Stream& AppendSender::start_stream(NodeId peer, io::ConnectionId connection,
                                                                    const AppendRequest& request,
                                                                    bool is_same_connection) {
-  return streams_[peer] = {.connection = connection,
-                           .term = request.term,
-                           .start = request.previous_index,
-                           .last_index = request.previous_index,
-                           .last_term = request.previous_term,
-                           .ambiguous_until_ms = is_same_connection ? context_.state.now_ms() + election_ms_ : 0};
+  Stream* const known = find_stream(peer);
+  Stream& stream = known != nullptr ? *known : streams_.emplace_back();
+  stream = {.peer = peer,
+            .connection = connection,
+            .term = request.term,
+            .start = request.previous_index,
+            .last_index = request.previous_index,
+            .last_term = request.previous_term,
+            .ambiguous_until_ms = is_same_connection ? context_.state.now_ms() + election_ms_ : 0};
+  return stream;
 }
 
 int AppendSender::poll(Index log_end) {
   log_end_ = log_end;
   has_more_ = false;
+  has_unsent_ = false;
+  encoded_ = {};
   const bool flushes_commit_index = std::exchange(flushes_commit_index_, false);
   int done = 0;
   for (auto each = streams_.begin(); each != streams_.end();) {
-    auto& [peer, stream] = *each;
+    Stream& stream = *each;
     const bool has_work = stream.last_index < log_end || flushes_commit_index || needs_heartbeat(stream);
-    const bool is_obsolete = (has_work || log_end == 0) && !is_current(peer, stream);
+    const bool is_obsolete = (has_work || log_end == 0) && !is_current(stream);
     if (is_obsolete) {
       each = streams_.erase(each);
       continue;
     }
-    if (has_work) done += send_due(peer, stream, flushes_commit_index);
+    if (has_work) done += send_due(stream, flushes_commit_index);
+    if (stream.last_index < log_end) has_unsent_ = true;
     stream.is_requested = false;
     ++each;
   }
   return done;
 }
 
-bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
-  const consensus::Status& status = context_.engine.status();
-  return status.role == consensus::Role::leader && status.term == stream.term &&
-         context_.peers.connection_to(peer) == stream.connection;
+void AppendSender::drop_removed_peers() {
+  std::erase_if(streams_, [this](const Stream& stream) { return !context_.engine.progress(stream.peer); });
 }
 
-/// The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
+bool AppendSender::is_current(const Stream& stream) const {
+  const consensus::Status& status = context_.engine.status();
+  return status.role == consensus::Role::leader && status.term == stream.term &&
+         context_.peers.connection_to(stream.peer) == stream.connection;
+}
+
+/// The engine also makes requests for new batches and acknowledgements. Those need no heartbeat.
 bool AppendSender::needs_heartbeat(const Stream& stream) const {
   return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + election_ms_ / 30);
 }
 
-[[gnu::noinline]] int AppendSender::send_due(NodeId peer, Stream& stream, bool flushes_commit_index) {
+[[gnu::always_inline]] inline int AppendSender::send_due(Stream& stream, bool flushes_commit_index) {
   const std::uint64_t now_ms = context_.state.now_ms();
   // The engine stops making requests for a peer that is to get no more of the log, such as a former member.
   const bool is_abandoned = !stream.is_requested && now_ms > stream.requested_ms + election_ms_;
   if (stream.is_rejected || is_abandoned) return 0;
-  const Index match_index = match_index_of(peer);
+  stream.commit_index = std::max(stream.commit_index, context_.engine.status().commit_index);
+  const Index match_index = stream.acknowledged > stream.start ? stream.acknowledged : match_index_of(stream.peer);
   for (auto& sent = stream.unacknowledged; !sent.empty() && sent.front().last_index <= match_index; sent.pop_front())
     stream.unacknowledged_bytes -= sent.front().bytes;
   int done = 0;
   for (std::uint64_t bytes = 0; stream.unacknowledged_bytes < window_bytes; ++done) {
     const Index end = sendable_end(stream, match_index);
     if (stream.last_index >= end) break;
-    const Index next = stream.last_index + 1;
     has_more_ = has_more_ || bytes >= step_bytes;
-    if (bytes >= step_bytes || !has_batch(stream, next)) break;
-    const std::uint64_t sent = send_request(peer, stream, end);
+    if (bytes >= step_bytes) break;
+    const std::uint64_t sent = send_request(stream, end);
     if (sent == 0) break;
     bytes += sent;
   }
   const bool owes_commit_index = flushes_commit_index && stream.sent_commit_index < stream.commit_index;
-  if (needs_heartbeat(stream) || owes_commit_index) send_request(peer, stream, stream.last_index);
+  if (needs_heartbeat(stream) || owes_commit_index) send_request(stream, stream.last_index);
   return done;
 }
 
@@ -155,7 +170,34 @@ bool AppendSender::is_in_pool(Index index) const {
 }
 
 /// Sends one request with the stream's next batches, up to index `end` at most. Returns the size of those batches.
-std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end) {
+[[gnu::always_inline]] inline std::uint64_t AppendSender::send_request(Stream& stream, Index end) {
+  if (!repeat_request(stream, end)) {
+    if (stream.last_index < end && !has_batch(stream, stream.last_index + 1)) return 0;
+    encode_request(stream, end);
+  }
+
+  stream.sent_ms = context_.state.now_ms();
+  stream.sent_commit_index = stream.commit_index;
+  if (encoded_bytes_ != 0) stream.unacknowledged.push_back({stream.last_index, encoded_bytes_});
+  stream.unacknowledged_bytes += encoded_bytes_;
+  return encoded_bytes_;
+}
+
+/// Sends a copy of the request that another peer has just got. Returns false if this stream needs a different one.
+[[gnu::always_inline]] inline bool AppendSender::repeat_request(Stream& stream, Index end) {
+  if (encoded_.frames.empty()) return false;
+
+  const Stream& other = *encoded_.stream;
+  const bool has_same_batches = encoded_.previous_index == stream.last_index && other.last_index == end;
+  if (&other == &stream || !has_same_batches || other.commit_index != stream.commit_index) return false;
+  if (!context_.peers.send_frames(stream.peer, encoded_.frames)) return false;
+
+  stream.last_index = other.last_index;
+  stream.last_term = other.last_term;
+  return true;
+}
+
+[[gnu::noinline]] void AppendSender::encode_request(Stream& stream, Index end) {
   auto& request = std::get<AppendRequest>(message_.body);
   request.term = stream.term;
   request.previous_index = stream.last_index;
@@ -166,13 +208,8 @@ std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end)
     request.entries.push_back(*context_.engine.entry(index));
   encoding_ = &stream;
   encoded_bytes_ = 0;
-  message_.peer = peer;
-  context_.peers.send(message_, *this);
-  stream.sent_ms = context_.state.now_ms();
-  stream.sent_commit_index = stream.commit_index;
-  if (encoded_bytes_ != 0) stream.unacknowledged.push_back({stream.last_index, encoded_bytes_});
-  stream.unacknowledged_bytes += encoded_bytes_;
-  return encoded_bytes_;
+  message_.peer = stream.peer;
+  encoded_ = {&stream, request.previous_index, context_.peers.send(message_, *this)};
 }
 
 /// Supplies a batch to the encoder, and counts it as sent. The encoder asks twice for a batch that starts a new frame.
@@ -251,14 +288,29 @@ void AppendSender::ReadAhead::read(Disk& disk, const std::string& directory, Ind
   }
 }
 
-void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
-  const auto found = streams_.find(peer);
-  const bool is_rejection_in_term =
-      reply.rejected_index != 0 && found != streams_.end() && reply.term == found->second.term;
-  if (!is_rejection_in_term) return;
-  Stream& stream = found->second;
+bool AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
+  Stream* const stream = find_stream(peer);
+  if (stream == nullptr || reply.term != stream->term) return true;
+  if (reply.rejected_index != 0) {
+    on_rejection(*stream, reply);
+    return true;
+  }
+
+  stream->acknowledged = std::max(stream->acknowledged, reply.last_index);
+
+  // Once the whole log is committed, a further acknowledgement changes little. The peer's next reply repeats it.
+  const consensus::Status& status = context_.engine.status();
+  const bool is_late = reply.last_index == status.last_index && status.commit_index == status.last_index;
+  if (is_late && status.transferring_to == 0 && context_.state.now_ms() < stream->reply_due_ms) return false;
+
+  if (reply.last_index > stream->start) stream->reply_due_ms = context_.state.now_ms() + election_ms_ / 30;
+  return true;
+}
+
+[[gnu::noinline]] void AppendSender::on_rejection(Stream& stream, const consensus::AppendReply& reply) {
+  stream.reply_due_ms = 0;
   // Replies arrive in order, so none of the previous stream follows the acknowledgement of a batch in this one.
-  const bool is_for_this_stream = reply.rejected_index == stream.start || match_index_of(peer) > stream.start ||
+  const bool is_for_this_stream = reply.rejected_index == stream.start || match_index_of(stream.peer) > stream.start ||
                                   context_.state.now_ms() >= stream.ambiguous_until_ms;
   if (is_for_this_stream) stream.is_rejected = true;
 }
@@ -268,7 +320,7 @@ Index AppendSender::match_index_of(NodeId peer) const {
 }
 
 bool AppendSender::has_sent_commit_index(Index index) const {
-  return std::ranges::all_of(streams_, [&](const auto& each) { return each.second.sent_commit_index >= index; });
+  return std::ranges::all_of(streams_, [&](const auto& each) { return each.sent_commit_index >= index; });
 }
 
 }  // namespace lockstep::cluster

@@ -110,7 +110,7 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
   const bool sends_at_once = actions_.empty() && !update.vote && !update.install;
   if (update.vote) actions_.emplace_back(VoteAction{*update.vote});
   for (consensus::Append& append : update.appends) {
-    AppendAction action{std::move(append)};
+    auto& action = std::get<AppendAction>(actions_.emplace_back(std::in_place_type<AppendAction>, std::move(append)));
     const consensus::Index first = action.append.first_index;
     roster_.note_entries(action.append);
     const bool needs_sync_first = context_.writer.durability() == Durability::write &&
@@ -125,7 +125,6 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
       const auto received = std::span(batches).subspan(first - first_batch, action.append.entries.size());
       action.batches.assign(received.begin(), received.end());
     }
-    actions_.emplace_back(std::move(action));
   }
   if (update.install) {
     // The snapshot replaces the log. An earlier append could wait for ever, because execution stops and frees no
@@ -224,7 +223,9 @@ bool LogAppender::run(VoteAction& action) {
 }
 
 bool LogAppender::run(AppendAction& action) {
-  if (!truncate_conflicts(action)) return false;
+  if (action.append.first_index > context_.writer.appended_index()) action.conflicts_truncated = true;
+  if (!action.conflicts_truncated && !truncate_conflicts(action)) return false;
+
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
     if (!place_entry(action, action.placed) || !context_.writer.can_append()) return false;
@@ -241,12 +242,10 @@ bool LogAppender::run(AppendAction& action) {
   return true;
 }
 
-/// Truncates any conflicting suffix. Returns true when the append can proceed.
+/// Truncates the conflicting suffix. Returns true when the append can proceed.
 bool LogAppender::truncate_conflicts(AppendAction& action) {
   const consensus::Index first = action.append.first_index;
   JournalWriter& writer = context_.writer;
-  action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
-  if (action.conflicts_truncated) return true;
   if (first <= protected_index_) {
     context_.fail_after_loss(first, protected_index_);
     return false;
@@ -337,7 +336,7 @@ bool LogAppender::run(const InstallAction& action) {
 /// Sends a Raft message. Raft forgets its commit index on restart, so this function raises an append request's commit
 /// index to at least the one read from the journal at startup. A lagging follower needs that index to apply its batches
 /// and free their buffers.
-bool LogAppender::run(consensus::Message& message) {
+[[gnu::noinline]] bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
     request->commit_index = std::max(request->commit_index, committed_before_);
   else
@@ -388,7 +387,7 @@ consensus::Index LogAppender::committed_here() const {
 }
 
 /// Returns the index up to which the local journal agrees with the Raft log. Later batches may still be truncated.
-consensus::Index LogAppender::agreed_end() const {
+[[gnu::always_inline]] inline consensus::Index LogAppender::agreed_end() const {
   // Exclude batches that replace truncated ones until the truncation is durable. A crash before then would bring back
   // the old batches, so the new ones must not be executed yet.
   consensus::Index end = context_.writer.truncating() ? truncated_to_ : context_.sequencer.end().index;

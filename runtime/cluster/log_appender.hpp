@@ -42,13 +42,15 @@ class LogAppender {
   [[nodiscard]] bool has_unsubmitted() const { return has_sealed() || !sealed_.empty(); }
   /// Returns true if the sequencer has completed a batch that this class has not seen.
   [[nodiscard]] bool has_sealed() const { return context_.pool.sealed() != submitted_; }
-  /// Commits the sealed batches ahead of the engine, which later takes many of them in one call. Requires a standalone
+  /// Commits the sealed batches ahead of the engine, which later takes several in one call. Requires a standalone
   /// node with Durability::none. Stops at a batch that needs the engine. Returns the number of batches. The journal has
   /// room for the last one, but has not taken it yet, so that it can be executed first.
   int commit_ahead();
   [[nodiscard]] bool has_unappended() const { return has_unappended_; }
   /// Appends that last batch. If has_unappended(), call it before anything else uses the journal writer.
   void append_committed();
+  /// Returns the number of batches that append_committed() has appended, and that the engine lacks.
+  [[nodiscard]] std::size_t batches_ahead() const { return sealed_.size(); }
   /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft. The
   /// result is valid until the next call.
   [[nodiscard]] std::span<const consensus::Descriptor> take_sealed();

@@ -20,10 +20,12 @@ using consensus::AppendRequest;
 using consensus::Role;
 
 /// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
-/// index in a message of its own.
+/// index in a message of its own, but at most once in the interval.
 constexpr std::int64_t hint_after_ns = 1'000'000;
-/// While only batches flow, run_maintenance() runs at most once in this period.
-constexpr std::int64_t maintenance_interval_ns = 1'000'000;
+constexpr std::int64_t hint_interval_ns = 10'000'000;
+/// Maintenance waits for a pause of this length between two commits, but at most for the interval.
+constexpr std::int64_t maintenance_after_ns = 1'000'000;
+constexpr std::int64_t maintenance_interval_ns = 10'000'000;
 
 }  // namespace
 
@@ -49,47 +51,68 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
 
 int Replicator::do_work(const Now& now) {
   context_.state.set_time(now);
-  if (context_.state.has_ended()) return run_duty_cycle(now);
+  if (context_.state.has_ended()) return run_duty_cycle(now, /*polls_journal=*/false);
   int done = 0;
   if (context_.writer.durability() == Durability::none) {
     if (appender_.has_sealed()) done = appender_.commit_ahead();
     // Let the executors run first, but not twice in a row.
     has_deferred_work_ = done != 0 && !has_deferred_work_;
     if (has_deferred_work_) return done;
-    if (appender_.has_unappended()) {
-      appender_.append_committed();
-      deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
-    }
+    if (appender_.has_unappended()) log_committed(now);
   }
   const int completions = context_.writer.reap(now.steady_ns);
-  if (completions == 0 && is_idle(now)) {
+  const bool polls_journal = completions != 0 || !awaits_input(now);
+  if (!polls_journal && !has_input()) {
     deadline_ns_ = std::min(deadline_ns_, next_maintenance_ns_);
     return done;
   }
   const bool was_full = !context_.pool.can_open(context_.pool.sealed() + 1 + context_.pool.buffers() / 4);
-  done += run_duty_cycle(now);
+  done += run_duty_cycle(now, polls_journal);
   // A completed write that commits nothing needs no further poll, unless another agent waits for its buffer.
   return was_full || !is_steady_ ? done + completions : done;
 }
 
-inline bool Replicator::is_idle(const Now& now) {
-  return is_steady_ && now.steady_ns < std::min(deadline_ns_, next_maintenance_ns_) && !appender_.has_sealed() &&
-         context_.writer.is_steady() && !has_reads() && !transfer_.is_requested() && !context_.peers.has_work();
+/// Gives the journal and the engine what was committed ahead of them. The engine takes a few batches at a time. One
+/// call for each would delay every request, and one for each journal write would delay a request for long.
+[[gnu::noinline]] void Replicator::log_committed(const Now& now) {
+  constexpr std::size_t batches_per_step = 8;
+  appender_.append_committed();
+  postpone_maintenance(now);
+
+  if (appender_.batches_ahead() >= batches_per_step && !appender_.has_sealed() && awaits_input(now)) {
+    submit_to_engine();
+    run_actions();
+    report_durable();
+  }
+  deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
+}
+
+/// Returns true if the last duty cycle has left no work, and no deadline has come since.
+inline bool Replicator::awaits_input(const Now& now) const {
+  return is_steady_ && now.steady_ns < std::min(deadline_ns_, next_maintenance_ns_) && context_.writer.is_steady();
+}
+
+inline bool Replicator::has_input() {
+  return appender_.has_sealed() || has_reads() || transfer_.is_requested() || context_.peers.has_work();
 }
 
 /// Takes input from the journal, the peers and the clock, runs the engine's actions, commits, and then sends.
-[[gnu::noinline]] int Replicator::run_duty_cycle(const Now& now) {
+[[gnu::noinline]] int Replicator::run_duty_cycle(const Now& now, bool polls_journal) {
   const std::uint64_t changes_before = gate_.changes();
-  int done = poll_journal_and_submit(now);
+  int done = polls_journal ? poll_journal(now) : 0;
+  if (context_.state.is_working()) done += submit_and_report();
   // Drain network events even if the replicator has not started or has stopped.
   done += context_.peers.poll(now, *this);
   hash_secret_.poll();
-  if (context_.state.is_working()) {
+  if (done == 0 && awaits_followers(now)) {
+    release_buffers();
+    deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
+  } else if (context_.state.is_working()) {
     check_timeout();
     done += run_actions();
     // Without durability, the appends that have just run already count as stored.
     if (context_.writer.durability() == Durability::none) done += report_durable();
-    done += commit_and_submit_next(now);
+    done += publish_commit(now);
     const bool runs_maintenance = needs_maintenance(now);
     if (runs_maintenance) done += run_maintenance(now);
     done += skips_.lead();
@@ -107,21 +130,30 @@ inline bool Replicator::is_idle(const Now& now) {
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
+/// Returns true if this leader has sent its log, and can do nothing more before a follower replies.
+inline bool Replicator::awaits_followers(const Now& now) const {
+  if (!awaits_input(now) || !appender_.is_idle() || has_reads() || transfer_.is_requested()) return false;
+
+  const consensus::Status& status = context_.engine.status();
+  return status.settled && sender_.has_sent(status.last_index) &&
+         status.commit_index == context_.pool.committed().read();
+}
+
 // The steps of the duty cycle, in order.
 
-/// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
-[[gnu::always_inline]] inline int Replicator::poll_journal_and_submit(const Now& now) {
-  if (context_.state.has_ended()) return 0;
-  int done = context_.writer.poll(now.steady_ns);
+[[gnu::always_inline]] inline int Replicator::poll_journal(const Now& now) {
+  const int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
   if (context_.writer.failure()) context_.state.fail_with(*context_.writer.failure());
   if (context_.state.has_ended()) return done + 1;  // The result of a background job can end it too.
-  if (!context_.state.is_working() && !start()) {
-    deadline_ns_ = context_.writer.deadline_ns();
-    return done;
-  }
+  if (!context_.state.is_working() && !start()) deadline_ns_ = context_.writer.deadline_ns();
+  return done;
+}
+
+/// Submits new batches to the Raft engine, and reports those that have become durable.
+[[gnu::always_inline]] inline int Replicator::submit_and_report() {
   if (losses_.take_batch_request() && !lacks_space()) context_.sequencer.seal_checkpoint();
-  done += submit_sealed();
+  const int done = submit_sealed();
   report_durable();
   return done;
 }
@@ -142,7 +174,7 @@ inline bool Replicator::is_idle(const Now& now) {
   return appender_.has_unsubmitted() ? submit_to_engine() : 0;
 }
 
-[[gnu::noinline]] int Replicator::submit_to_engine() {
+[[gnu::noinline, gnu::flatten]] int Replicator::submit_to_engine() {
   const std::span<const consensus::Descriptor> descriptors = appender_.take_sealed();
   const auto first = context_.engine.submit(context_.state.now_ms(), descriptors, update_);
   LOCKSTEP_ASSERT(!first || *first + descriptors.size() == context_.pool.sealed() + 1,
@@ -166,7 +198,8 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
-  if (kind != PeerFrameKind::append_request && kind != PeerFrameKind::append_reply) next_maintenance_ns_ = 0;
+  if (kind == PeerFrameKind::append_reply) return on_append_reply(peer, LOCKSTEP_TRY(read_append_reply(body)));
+  if (kind != PeerFrameKind::append_request) next_maintenance_ns_ = 0;
   switch (kind) {
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::served:
@@ -221,6 +254,27 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
   }
 }
 
+[[gnu::always_inline]] inline Result<void> Replicator::on_append_reply(consensus::NodeId peer,
+                                                                       const consensus::AppendReply& reply) {
+  if (!context_.state.is_working() || !sender_.on_reply(peer, reply)) return {};
+
+  const auto done = context_.engine.receive(context_.state.now_ms(), {peer, reply}, update_);
+  if (!done) return on_receive_error(done.error());
+  queue_update();
+  run_actions();
+  return {};
+}
+
+/// Returns an error, which closes the connection, if the peer is at fault. Otherwise stops this node.
+[[gnu::noinline]] Result<void> Replicator::on_receive_error(const Error& error) {
+  if (error.code != ErrorCode::corrupt) {
+    context_.state.fail_with(error);
+    return {};
+  }
+  log(LogLevel::error, "cluster", "{}", error.message);
+  return fail(ErrorCode::corrupt, "peer violated the Raft protocol");
+}
+
 Result<void> Replicator::on_message(PeerMessage& message) {
   if (!context_.state.is_working()) return {};
   consensus::Index first_batch = 0;
@@ -237,20 +291,11 @@ Result<void> Replicator::on_message(PeerMessage& message) {
     first_batch = request->previous_index + 1;
     learned_commit_index_ = std::max(learned_commit_index_, request->commit_index);
   }
-  if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.message.body))
-    sender_.on_reply(message.message.peer, *reply);
   if (const auto* const offer = std::get_if<consensus::InstallRequest>(&message.message.body))
     learned_commit_index_ = std::max(learned_commit_index_, offer->snapshot.mark.index);
   if (snapshots_.take_offer(message.message)) return {};
   const auto done = context_.engine.receive(context_.state.now_ms(), std::move(message.message), update_);
-  if (!done && done.error().code == ErrorCode::corrupt) {
-    log(LogLevel::error, "cluster", "{}", done.error().message);
-    return fail(ErrorCode::corrupt, "peer violated the Raft protocol");
-  }
-  if (!done) {
-    context_.state.fail_with(done.error());
-    return {};
-  }
+  if (!done) return on_receive_error(done.error());
   check_commit_index();
   appender_.queue(update_, message.batches, first_batch);
   run_actions();
@@ -270,22 +315,12 @@ inline std::uint64_t Replicator::timeout_ms() const {
   return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
 }
 
-int Replicator::run_actions() {
+[[gnu::always_inline]] inline int Replicator::run_actions() {
   // A deposed leader must stop creating batches before it stores those of the new leader.
   const consensus::Status& status = context_.engine.status();
   const bool may_have_lost_lead = standing_of(status) != standing_ || status.transferring_to != 0 || !is_steady_;
   if (may_have_lost_lead) gate_.update();
   return appender_.has_actions() ? appender_.run_actions() : 0;
-}
-
-/// A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
-[[gnu::always_inline]] inline int Replicator::commit_and_submit_next(const Now& now) {
-  const std::uint64_t committed_before = context_.pool.committed().read();
-  int done = publish_commit(now);
-  if (context_.pool.committed().read() == committed_before) return done;
-  if (context_.sequencer.do_work(now) == 0) return done;
-  done += submit_sealed();
-  return done + run_actions();
 }
 
 [[gnu::always_inline]] inline int Replicator::publish_commit(const Now& now) {
@@ -305,7 +340,9 @@ int Replicator::run_actions() {
     pool.publish_committed(committed);
     if (context_.is_log_only) pool.publish_executed(0, committed);
     appender_.note_committed(committed);
-    if (status.role == Role::leader && context_.peers.has_peers()) hint_due_ns_ = now.steady_ns + hint_after_ns;
+    if (status.role == Role::leader && context_.peers.has_peers())
+      hint_due_ns_ = std::max(now.steady_ns + hint_after_ns, earliest_hint_ns_);
+    postpone_maintenance(now);
     ++moved;
   }
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
@@ -332,11 +369,17 @@ int Replicator::run_actions() {
   if (context_.state.has_ended()) return 0;
   if (now.steady_ns >= hint_due_ns_) {
     hint_due_ns_ = INT64_MAX;
+    earliest_hint_ns_ = now.steady_ns + hint_interval_ns;
     context_.engine.hint(context_.state.now_ms(), update_);
     apply_update();
     sender_.flush_commit_index();
   }
-  const int done = sender_.poll(context_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
+
+  const consensus::Status& status = context_.engine.status();
+  const bool leads = status.role == Role::leader;
+  if (sender_.has_sent(leads ? status.last_index : 0)) return 0;
+
+  const int done = sender_.poll(leads ? appender_.sendable_end() : 0);
   if (done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
   return done;
 }
@@ -349,26 +392,31 @@ int Replicator::run_actions() {
   // This cycle may have made work for a maintenance step that it skipped.
   const std::int64_t maintenance_ns = ran_maintenance
                                           ? maintenance_deadline_ns_
-                                          : std::min(maintenance_deadline_ns_, now.steady_ns + maintenance_interval_ns);
+                                          : std::min(maintenance_deadline_ns_, now.steady_ns + maintenance_after_ns);
   deadline_ns_ = std::min({maintenance_ns, context_.writer.deadline_ns(), gate_.deadline_ns(), hint_due_ns_,
                            static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
 }
 
 // The results of engine calls.
 
-void Replicator::accept(const Result<void>& done) {
-  if (!done) return context_.state.fail_with(done.error());
+[[gnu::always_inline]] inline void Replicator::accept(const Result<void>& done) {
+  if (!done) [[unlikely]]
+    return context_.state.fail_with(done.error());
+  queue_update();
+}
+
+[[gnu::always_inline]] inline void Replicator::queue_update() {
   check_commit_index();
   if (!update_.empty()) appender_.queue(update_);
 }
 
 void Replicator::apply_update() {
-  accept({});
+  queue_update();
   run_actions();
 }
 
 /// Asserts that the engine's last call had a reason to change the commit index.
-inline void Replicator::check_commit_index() {
+[[gnu::always_inline]] inline void Replicator::check_commit_index() {
   const consensus::Status& status = context_.engine.status();
   const bool has_led = was_leader_;
   was_leader_ = status.role == Role::leader;
@@ -398,7 +446,12 @@ bool Replicator::is_on_quorum(consensus::Index index) const {
 
 // Maintenance.
 
-bool Replicator::needs_maintenance(const Now& now) {
+inline void Replicator::postpone_maintenance(const Now& now) {
+  const bool is_due = now.steady_ns >= next_maintenance_ns_;
+  if (!is_due) next_maintenance_ns_ = std::min(latest_maintenance_ns_, now.steady_ns + maintenance_after_ns);
+}
+
+[[gnu::always_inline]] inline bool Replicator::needs_maintenance(const Now& now) {
   const Standing standing = standing_of(context_.engine.status());
   const bool has_changed = standing != standing_;
   standing_ = standing;
@@ -416,6 +469,7 @@ bool Replicator::needs_maintenance(const Now& now) {
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
   skips_.poll_votes();
   roster_.update();
+  context_.writer.set_replicated(consensus::voter_count(context_.engine.membership()) > 1);
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
   repair_.verify_old_segments();
@@ -431,8 +485,11 @@ bool Replicator::needs_maintenance(const Now& now) {
   maintenance_deadline_ns_ =
       std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
   const bool has_more_work = done != 0 || snapshots_.progress();
-  next_maintenance_ns_ =
-      has_more_work ? 0 : std::min(maintenance_deadline_ns_, now.steady_ns + maintenance_interval_ns);
+  // Maintenance reports the syncs for which the executors may hold output.
+  const bool reports_syncs = context_.pool.synced().load(std::memory_order_relaxed) != UINT64_MAX;
+  const std::int64_t interval_ns = reports_syncs ? maintenance_after_ns : maintenance_interval_ns;
+  latest_maintenance_ns_ = std::min(maintenance_deadline_ns_, now.steady_ns + interval_ns);
+  next_maintenance_ns_ = has_more_work ? 0 : std::min(latest_maintenance_ns_, now.steady_ns + maintenance_after_ns);
   return done;
 }
 
@@ -542,6 +599,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
   sequencer.set_sequencing(context_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
+  sender_.drop_removed_peers();
   apply_update();
   return index;
 }

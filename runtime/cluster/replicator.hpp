@@ -14,7 +14,7 @@
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower keeps received batches in a queue until it has free batch buffers for them.
 /// * A standalone node is the only voter. It commits a batch before the engine knows of it if its Durability is `none`.
-/// * A poll without input returns at once. Other threads' requests wait for maintenance, at most a millisecond.
+/// * A poll without input returns at once. Other threads' requests wait for maintenance, at most 10 ms under load.
 /// * A log-only member stores the log and votes, but never executes batches or serves. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
@@ -109,7 +109,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool wants_reopening() const { return context_.state.wants_reopening(); }
   /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return context_.state.failure(); }
-  /// Returns the engine status as of about a millisecond ago.
+  /// Returns the engine status as of the last maintenance.
   [[nodiscard]] consensus::Status status() const { return publisher_.status(); }
   [[nodiscard]] MemberHealth health() const { return publisher_.health(); }
   /// Returns the periodically refreshed view of the members.
@@ -122,20 +122,26 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void on_connected(consensus::NodeId peer, bool is_log_only) override;
   [[nodiscard]] Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
                                       std::span<const std::byte> body) override;
+  [[nodiscard]] Result<void> on_append_reply(consensus::NodeId peer, const consensus::AppendReply& reply);
+  [[nodiscard]] Result<void> on_receive_error(const Error& error);
   [[nodiscard]] Result<void> on_message(PeerMessage& message);
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
   [[nodiscard]] Result<void> start_catch_up(consensus::NodeId learner) override;
 
-  [[nodiscard]] bool is_idle(const Now& now);
+  void log_committed(const Now& now);
+  [[nodiscard]] bool awaits_input(const Now& now) const;
+  [[nodiscard]] bool awaits_followers(const Now& now) const;
+  [[nodiscard]] bool has_input();
   [[nodiscard]] bool has_reads() const {
     return context_.leadership.reads.wanted() > context_.leadership.reads.passed();
   }
-  int run_duty_cycle(const Now& now);
-  int poll_journal_and_submit(const Now& now);
-  int commit_and_submit_next(const Now& now);
+  int run_duty_cycle(const Now& now, bool polls_journal);
+  int poll_journal(const Now& now);
+  int submit_and_report();
   void schedule_next_cycle(const Now& now, bool ran_maintenance);
   [[nodiscard]] bool needs_maintenance(const Now& now);
+  void postpone_maintenance(const Now& now);
   int run_maintenance(const Now& now);
   [[nodiscard]] bool start();
   [[nodiscard]] std::uint64_t timeout_ms() const;
@@ -155,6 +161,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
   void accept(const Result<void>& done);
+  void queue_update();
   void check_commit_index();
   [[nodiscard]] bool is_on_quorum(consensus::Index index) const;
   /// Queues and runs the actions of an engine call that has succeeded.
@@ -175,6 +182,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   bool is_steady_ = false;  ///< The last duty cycle has left nothing that can proceed without input or a deadline.
   bool has_deferred_work_ = false;
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
+  std::int64_t earliest_hint_ns_ = 0;
   std::uint64_t no_election_until_ms_ = 0;
   using Standing = std::tuple<consensus::Role, consensus::Term, consensus::NodeId, bool>;
   [[nodiscard]] static Standing standing_of(const consensus::Status& status) {
@@ -182,6 +190,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   }
   Standing standing_;                         ///< Role, term, leader and Status::settled at the last poll.
   std::int64_t next_maintenance_ns_ = 0;      ///< Polls before this time skip maintenance.
+  std::int64_t latest_maintenance_ns_ = 0;    ///< Commits postpone maintenance until this time at most.
   std::int64_t maintenance_deadline_ns_ = 0;  ///< When maintenance has work even without input.
 
   struct OperatorRecord {

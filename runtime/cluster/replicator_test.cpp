@@ -73,7 +73,6 @@ class ScriptedEngine final : public Engine {
   void may_lead(bool) override {}
   void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
-  [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return peer_progress; }
   [[nodiscard]] const Entry* entry(Index index) const override {
@@ -93,7 +92,7 @@ class ScriptedEngine final : public Engine {
   int hints = 0;
   std::map<Index, Entry> log;  ///< The entries that the replicator can send.
   std::optional<PeerProgress> peer_progress;
-  Status status_;
+  using Engine::status_;
   Membership membership_;
 
  private:

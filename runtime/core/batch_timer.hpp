@@ -36,7 +36,7 @@ class BatchTimer final : public Agent {
   [[nodiscard]] const LatencyHistogram& execution_latency() const { return execution_; }
 
  private:
-  [[gnu::noinline]] void measure(const Now& now) {
+  [[gnu::noinline, gnu::flatten]] void measure(const Now& now) {
     const std::uint64_t sealed = pool_.sealed();
     sealed_ = std::min(sealed_, sealed);  // A new leader may have truncated the log.
     while (sealed_ < sealed) since_ns(++sealed_) = now.steady_ns;

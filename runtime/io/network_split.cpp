@@ -42,17 +42,24 @@ std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t ind
 
 [[gnu::noinline, gnu::flatten]] void NetworkSplit::distribute(std::span<const NetworkEvent> events) {
   for (const NetworkEvent& event : events) {
-    if (event.kind == NetworkEventKind::accepted) {
-      const Listener& listener = listeners_[event.listener];
-      if (listener.side == 1) add_to_second(event.connection);
-      side(listener.side).events_.push_back(event);
-      side(listener.side).events_.back().listener = listener.index;
-      continue;
+    if (event.kind == NetworkEventKind::accepted) [[unlikely]] {
+      distribute_accepted(event);
+    } else if (std::ranges::find(second_connections_, event.connection) == second_connections_.end()) {
+      first_.events_.push_back(event);
+    } else {
+      second_.events_.push_back(event);
+      if (event.kind == NetworkEventKind::closed) [[unlikely]]
+        std::erase(second_connections_, event.connection);
     }
-    const bool second = std::ranges::find(second_connections_, event.connection) != second_connections_.end();
-    side(second ? 1 : 0).events_.push_back(event);
-    if (second && event.kind == NetworkEventKind::closed) std::erase(second_connections_, event.connection);
   }
+}
+
+[[gnu::noinline]] void NetworkSplit::distribute_accepted(NetworkEvent event) {
+  const Listener& listener = listeners_[event.listener];
+  if (listener.side == 1) add_to_second(event.connection);
+
+  event.listener = listener.index;
+  side(listener.side).events_.push_back(event);
 }
 
 }  // namespace lockstep::io

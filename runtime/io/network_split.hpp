@@ -63,6 +63,7 @@ class NetworkSplit {
   };
 
   void distribute(std::span<const NetworkEvent> events);
+  void distribute_accepted(NetworkEvent event);
   void add_to_second(ConnectionId id);
   [[nodiscard]] Side& side(std::size_t index) { return index == 0 ? first_ : second_; }
 

@@ -111,7 +111,7 @@ inline bool Perimeter::has_replies() const {
   return done + finish_poll();
 }
 
-[[gnu::noinline]] int Perimeter::serve_all() {
+[[gnu::noinline, gnu::flatten]] int Perimeter::serve_all() {
   seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
   begin_poll();
   int done = work_off_backlog();
@@ -160,7 +160,7 @@ int Perimeter::work_off_backlog() {
 }
 
 /// Returns 1 if the thread must poll again before it sleeps, and otherwise 0.
-[[gnu::noinline]] int Perimeter::finish_poll() {
+[[gnu::noinline, gnu::flatten]] int Perimeter::finish_poll() {
   close_timed_out();
   step_stop();
   if (outbox_.has_output()) outbox_.flush(now_.steady_ns);

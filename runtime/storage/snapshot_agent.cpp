@@ -51,7 +51,9 @@ std::uint64_t SnapshotAgent::request_snapshot(bool saves_objects) {
 
 int SnapshotAgent::do_work(const Now& now) {
   const bool is_requested = requested_.load(std::memory_order_relaxed) != covered_requests_;
-  return stage_ != Stage::idle || is_requested || now.steady_ns >= polled_at_ns_ + busy_ns ? poll(now) : 0;
+  return stage_ != Stage::idle || is_requested || now.steady_ns >= std::min(deadline_ns_, polled_at_ns_ + sampling_ns)
+             ? poll(now)
+             : 0;
 }
 
 [[gnu::noinline]] int SnapshotAgent::poll(const Now& now) {

@@ -51,11 +51,10 @@ class StubEngine final : public Engine {
   void may_lead(bool) override {}
   void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
-  [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return PeerProgress{0, catch_up_}; }
 
-  Status status_;
+  using Engine::status_;
   Membership membership_;
   CatchUp catch_up_ = CatchUp::none;
 

@@ -83,40 +83,44 @@ bool PeerChannel::has_conflicting_program(const PeerHello& peer) const {
          (peer.application != hello_.application || peer.schema_id != hello_.schema_id);
 }
 
-void PeerChannel::fail_with(std::string why) {
-  fault_ = std::move(why);
+[[gnu::noinline]] void PeerChannel::fail_with(std::string_view why) {
+  fault_ = why;
 }
 
 std::size_t PeerChannel::take(std::span<const std::byte> bytes) {
   frame_.reset();
-  std::size_t taken = 0;
-  while (fault_.empty() && taken < bytes.size()) {
-    const bool in_header = got_ < sizeof header_;
-    std::byte* const into =
-        in_header ? reinterpret_cast<std::byte*>(&header_) + got_ : body_.data() + got_ - sizeof header_;
-    const std::size_t wanted = in_header ? sizeof header_ - got_ : sizeof header_ + header_.length - got_;
-    const std::size_t part = std::min(wanted, bytes.size() - taken);
-    std::memcpy(into, bytes.data() + taken, part);
-    taken += part;
-    got_ += part;
-    if (stage_ == Stage::hello && in_header && got_ >= sizeof header_.length && is_tls(header_.length)) {
-      fail_with("peer uses TLS, but this node has no certificate; set [cluster] certificate on all members or on none");
-      break;
-    }
-    if (in_header && got_ == sizeof header_ && !is_valid(header_, max_body())) {
-      fail_with("invalid frame header");
-      break;
-    }
-    if (got_ >= sizeof header_ && got_ == sizeof header_ + header_.length) {
-      got_ = 0;
-      finish_frame();
-      break;
-    }
-  }
-  return fault_.empty() ? taken : bytes.size();
+  if (bytes.empty()) return 0;
+
+  const std::size_t header_bytes = fault_.empty() && got_ < sizeof header_ ? take_header(bytes) : 0;
+  if (!fault_.empty() || got_ < sizeof header_) return bytes.size();
+
+  const std::size_t missing_bytes = sizeof header_ + header_.length - got_;
+  const std::size_t body_bytes = std::min(missing_bytes, bytes.size() - header_bytes);
+  std::memcpy(body_.data() + (got_ - sizeof header_), bytes.data() + header_bytes, body_bytes);
+  got_ += body_bytes;
+
+  if (body_bytes == missing_bytes) finish_frame();
+  return fault_.empty() ? header_bytes + body_bytes : bytes.size();
 }
 
-void PeerChannel::finish_frame() {
+/// Returns the number of bytes that belong to the frame's header.
+inline std::size_t PeerChannel::take_header(std::span<const std::byte> bytes) {
+  const std::size_t part = std::min(sizeof header_ - got_, bytes.size());
+  if (part == sizeof header_) [[likely]]
+    std::memcpy(&header_, bytes.data(), sizeof header_);
+  else
+    std::memcpy(reinterpret_cast<std::byte*>(&header_) + got_, bytes.data(), part);
+  got_ += part;
+
+  if (stage_ == Stage::hello && got_ >= sizeof header_.length && is_tls(header_.length))
+    fail_with("peer uses TLS, but this node has no certificate; set [cluster] certificate on all members or on none");
+  else if (got_ == sizeof header_ && !is_valid(header_, max_body()))
+    fail_with("invalid frame header");
+  return part;
+}
+
+inline void PeerChannel::finish_frame() {
+  got_ = 0;
   const std::span<const std::byte> body = body_.span().first(header_.length);
   if (!is_valid(header_, body)) return fail_with("frame checksum mismatch");
   if (stage_ == Stage::hello && header_.kind == PeerFrameKind::hello) return take_hello(body);

@@ -24,6 +24,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/aligned_buffer.hpp"
@@ -109,12 +110,13 @@ class PeerChannel {
 
   [[nodiscard]] std::size_t max_body() const;
   [[nodiscard]] bool has_conflicting_program(const PeerHello& peer) const;
+  [[nodiscard]] std::size_t take_header(std::span<const std::byte> bytes);
   void finish_frame();
   void take_hello(std::span<const std::byte> body);
   void take_proof(std::span<const std::byte> body);
   void take_manifest(std::span<const std::byte> body);
   void send_proof();
-  void fail_with(std::string why);
+  void fail_with(std::string_view why);
 
   const Self& self_;
   PeerSide side_;

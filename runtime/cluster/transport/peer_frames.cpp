@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/cluster/transport/peer_frames.hpp"
 
+#define XXH_INLINE_ALL
+#define XXH_FORCE_MEMORY_ACCESS 0  // Read with memcpy(). The default of g++ can break strict aliasing.
+#include <xxhash.h>
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -28,17 +32,24 @@ using consensus::VoteRequest;
 /// A smaller payload costs less to copy than to send with a system call of its own.
 constexpr std::size_t min_tail_bytes = 4096;
 
+/// Equals xxh3_64() of the first sizeof(Part) bytes, but is compiled for the one size.
+template <class Part>
+[[gnu::flatten]] std::uint64_t hash_part(std::span<const std::byte> bytes, std::uint64_t seed) {
+  return XXH3_64bits_withSeed(bytes.data(), sizeof(Part), seed);
+}
+
 /// Skips the payloads of an append_request, which have their own digests. `body` may therefore lack the last one.
-std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte> body) {
+[[gnu::always_inline]] inline std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte> body) {
   std::uint64_t seed = 0;
   std::memcpy(&seed, &header, sizeof seed);
+  if (body.size() == sizeof(AppendReplyBody)) return hash_part<AppendReplyBody>(body, seed);
   if (header.kind != PeerFrameKind::append_request || body.size() < sizeof(AppendRequestBody))
     return xxh3_64(body, seed);
-  seed = xxh3_64(body.first(sizeof(AppendRequestBody)), seed);
+  seed = hash_part<AppendRequestBody>(body, seed);
   for (std::size_t at = sizeof(AppendRequestBody); at + sizeof(EntryHead) <= body.size();) {
     EntryHead head;
     std::memcpy(&head, body.data() + at, sizeof head);
-    seed = xxh3_64(body.subspan(at, sizeof head), seed);
+    seed = hash_part<EntryHead>(body.subspan(at), seed);
     at += entry_bytes(head.batch.payload_bytes);
   }
   return seed;
@@ -118,8 +129,8 @@ class AppendFrame {
   AppendRequestBody body_;
 };
 
-void write(const AppendRequest& request, BatchSource& batches, std::size_t max_body, std::string& output,
-           std::span<const std::byte>* tail) {
+[[gnu::flatten]] void write(const AppendRequest& request, BatchSource& batches, std::size_t max_body,
+                            std::string& output, std::span<const std::byte>* tail) {
   std::size_t done = 0;
   do {
     AppendFrame frame(request, done, output);
@@ -143,7 +154,7 @@ void write(const AppendRequest& request, BatchSource& batches, std::size_t max_b
   } while (done < request.entries.size());
 }
 
-std::unexpected<Error> bad(const char* what) {
+[[gnu::cold, gnu::noinline]] std::unexpected<Error> bad(const char* what) {
   return fail(ErrorCode::corrupt, fmt::format("invalid peer frame: {}", what));
 }
 
@@ -180,7 +191,8 @@ void write_entry(const StoredBatch& entry, std::string& output) {
   const auto& [batch, term, is_committed] = entry;
   append(output, object_bytes(EntryHead{term, 0, *batch.header}));
   append(output, batch.payload);
-  output.append(-batch.payload.size() & (peer_body_alignment - 1), '\0');
+  const std::size_t padding_bytes = -batch.payload.size() & (peer_body_alignment - 1);
+  if (padding_bytes != 0) output.append(padding_bytes, '\0');
 }
 
 Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
@@ -245,10 +257,10 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
       return bad("malformed vote_reply");
     case PeerFrameKind::append_request:
       return read_append(peer, body);
-    case PeerFrameKind::append_reply:
-      if (const auto reply = read_body<AppendReplyBody>(body))
-        return PeerMessage{{peer, AppendReply{reply->term, reply->rejected_index, reply->last_index}}, {}};
-      return bad("append_reply has the wrong length");
+    case PeerFrameKind::append_reply: {
+      const AppendReply reply = LOCKSTEP_TRY(read_append_reply(body));
+      return PeerMessage{{peer, reply}, {}};
+    }
     case PeerFrameKind::elect_now:
       if (const auto now = read_body<ElectNowBody>(body))
         return PeerMessage{{peer, ElectNow{now->term, now->last_index, now->last_term}}, {}};
@@ -282,6 +294,12 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
       break;
   }
   return bad("frame kind is not a Raft message");
+}
+
+Result<AppendReply> read_append_reply(std::span<const std::byte> body) {
+  const auto read = read_body<AppendReplyBody>(body);
+  if (!read) return bad("append_reply has the wrong length");
+  return AppendReply{read->term, read->rejected_index, read->last_index};
 }
 
 Result<std::string> read_address(std::span<const std::byte> body) {

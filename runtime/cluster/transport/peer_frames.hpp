@@ -321,6 +321,7 @@ struct PeerMessage {
 [[nodiscard]] Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind,
                                                std::span<const std::byte> body);
 
+[[nodiscard]] Result<consensus::AppendReply> read_append_reply(std::span<const std::byte> body);
 [[nodiscard]] Result<std::string> read_address(std::span<const std::byte> body);
 [[nodiscard]] Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body);
 /// Returns the body of a client_addresses frame.

@@ -248,7 +248,7 @@ void PeerMesh::dial(Peer& peer) {
   unauthenticated_.back()->usage = {++accepted_, siphash13(options_.hash_secret, std::as_bytes(std::span(host)))};
 }
 
-void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
+[[gnu::always_inline]] inline void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::accepted) return accept(event.connection);
   if (event.kind == io::NetworkEventKind::closed) return closed(event);
   Connection* const connection = find(event.connection);
@@ -266,26 +266,39 @@ void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   PeerChannel& channel = *connection.channel;
   connection.last_received_ns = now_ns_;
   ++connection.usage.uses;
+  if (!channel.is_open()) bytes = take_handshake(connection, bytes, handler);
+
   while (!bytes.empty()) {
-    const bool was_open = channel.is_open();
     bytes = bytes.subspan(channel.take(bytes));
     if (!channel.fault().empty()) return drop(connection, channel.fault());
-    if (!channel.is_open()) continue;
-    Peer* peer = owner(connection);
-    if (peer != nullptr && !was_open) peer->dial_list.repeat_last();
-    if (peer == nullptr) peer = attach(connection);
-    if (peer == nullptr) return;
-    if (!was_open) {
-      finish_handshake(*peer);
-      handler.on_connected(peer->address.node, channel.is_log_only());
-    }
     if (!channel.frame()) continue;
-    const auto delivered = deliver(peer->address.node, *channel.frame(), handler);
+
+    const auto delivered = deliver(channel.peer(), *channel.frame(), handler);
     if (!delivered) return drop(connection, delivered.error().message);
   }
 }
 
-Result<void> PeerMesh::deliver(consensus::NodeId node, const PeerChannel::Frame& frame, PeerHandler& handler) {
+/// Returns the bytes that follow the handshake, if that has attached the connection to a peer.
+[[gnu::noinline]] std::span<const std::byte> PeerMesh::take_handshake(Connection& connection,
+                                                                      std::span<const std::byte> bytes,
+                                                                      PeerHandler& handler) {
+  PeerChannel& channel = *connection.channel;
+  while (!bytes.empty() && !channel.is_open()) bytes = bytes.subspan(channel.take(bytes));
+  if (!channel.fault().empty()) drop(connection, channel.fault());
+  if (!channel.is_open()) return {};
+
+  Peer* peer = owner(connection);
+  if (peer != nullptr) peer->dial_list.repeat_last();
+  if (peer == nullptr) peer = attach(connection);
+  if (peer == nullptr) return {};
+
+  finish_handshake(*peer);
+  handler.on_connected(peer->address.node, channel.is_log_only());
+  return bytes;
+}
+
+[[gnu::always_inline]] inline Result<void> PeerMesh::deliver(consensus::NodeId node, const PeerChannel::Frame& frame,
+                                                             PeerHandler& handler) {
   switch (frame.kind) {
     case PeerFrameKind::alive:
       return {};
@@ -414,21 +427,36 @@ void PeerMesh::send_keepalives() {
   }
 }
 
-std::string* PeerMesh::output_for(consensus::NodeId node) {
+PeerMesh::Connection* PeerMesh::connection_for_output(consensus::NodeId node) {
   has_output_ = true;
   Peer* const peer = find_node(node);
   if (peer == nullptr || peer->connection == nullptr || !peer->connection->channel->is_open()) return nullptr;
-  std::string& output = peer->connection->channel->output();
-  return output.size() + peer->connection->in_flight.size() > options_.max_output_bytes ? nullptr : &output;
+
+  Connection& connection = *peer->connection;
+  const bool is_full = connection.channel->output().size() + connection.in_flight.size() > options_.max_output_bytes;
+  return is_full ? nullptr : &connection;
 }
 
-void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
-  std::string* const output = output_for(message.peer);
-  if (output == nullptr) return;
-  Connection& connection = *find_node(message.peer)->connection;
+std::span<const std::byte> PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
+  Connection* const connection = connection_for_output(message.peer);
+  if (connection == nullptr) return {};
+
+  std::string& output = connection->channel->output();
+  const std::size_t earlier_bytes = output.size();
   std::span<const std::byte> tail;
-  write_message(message, batches, connection.channel->max_sent_body(), *output, &tail);
-  if (!tail.empty()) send_with_tail(connection, tail);
+  write_message(message, batches, connection->channel->max_sent_body(), output, &tail);
+  if (tail.empty()) return std::as_bytes(std::span(output)).subspan(earlier_bytes);
+
+  send_with_tail(*connection, tail);
+  return {};
+}
+
+bool PeerMesh::send_frames(consensus::NodeId node, std::span<const std::byte> frames) {
+  Connection* const connection = connection_for_output(node);
+  if (connection == nullptr || frames.size() > connection->channel->max_sent_body()) return false;
+
+  connection->channel->output().append(reinterpret_cast<const char*>(frames.data()), frames.size());
+  return true;
 }
 
 [[gnu::noinline]] void PeerMesh::send_with_tail(Connection& connection, std::span<const std::byte> tail) {
@@ -443,7 +471,8 @@ void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
 }
 
 void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {
-  if (std::string* const output = output_for(node); output != nullptr) write_frame(kind, body, *output);
+  if (Connection* const connection = connection_for_output(node))
+    write_frame(kind, body, connection->channel->output());
 }
 
 void PeerMesh::broadcast(const Checkpoint& checkpoint, PeerFrameKind kind) {
@@ -469,9 +498,9 @@ int PeerMesh::flush() {
   return sends;
 }
 
-[[gnu::noinline]] void PeerMesh::flush(Connection& connection) {
+inline void PeerMesh::flush(Connection& connection) {
   connection.in_flight.clear();
-  std::swap(connection.in_flight, connection.channel->output());
+  connection.in_flight.swap(connection.channel->output());
   connection.sending = true;
   connection.last_sent_ns = now_ns_;
   network_.send(connection.id, std::as_bytes(std::span(connection.in_flight)));

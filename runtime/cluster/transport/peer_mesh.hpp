@@ -156,7 +156,12 @@ class PeerMesh {
   /// Queues a Raft message, reading its entries from `batches`. A large last batch is sent at once from its own buffer,
   /// and only what the connection does not take is copied. Nothing refers to a batch after the call, so a slow peer
   /// cannot delay the reuse of a buffer.
-  void send(const consensus::Message& message, BatchSource& batches);
+  ///
+  /// Returns the encoded frames if all their bytes were queued, and otherwise nothing. They are valid until flush(), or
+  /// until the next call for the same peer.
+  std::span<const std::byte> send(const consensus::Message& message, BatchSource& batches);
+  /// Queues the frames that send() has returned for another peer. Returns false if this peer cannot take them.
+  [[nodiscard]] bool send_frames(consensus::NodeId node, std::span<const std::byte> frames);
   /// Queues a frame whose body is already encoded.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
   /// Queues this member's state hashes for every connected peer.
@@ -220,6 +225,8 @@ class PeerMesh {
   void accept(io::ConnectionId id);
   void take_event(const io::NetworkEvent& event, PeerHandler& handler);
   [[nodiscard]] Result<void> deliver(consensus::NodeId node, const PeerChannel::Frame& frame, PeerHandler& handler);
+  [[nodiscard]] std::span<const std::byte> take_handshake(Connection& connection, std::span<const std::byte> bytes,
+                                                          PeerHandler& handler);
   void take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler);
   /// Returns the peer that owns `connection`, or null if it is not attached to one.
   [[nodiscard]] Peer* owner(const Connection& connection);
@@ -241,8 +248,8 @@ class PeerMesh {
   void flush(Connection& connection);
   /// Sends the connection's output and then `tail`. Leaves the unsent rest of both in the output.
   void send_with_tail(Connection& connection, std::span<const std::byte> tail);
-  /// Returns the peer's output buffer, or null if the peer is disconnected or the buffer is full.
-  [[nodiscard]] std::string* output_for(consensus::NodeId node);
+  /// Returns null if the peer is disconnected or its output buffer is full.
+  [[nodiscard]] Connection* connection_for_output(consensus::NodeId node);
 
   io::Network& network_;
   Options options_;

@@ -88,7 +88,7 @@ class LoadWorker {
 };
 
 /// Maximum requests buffered before writing to the socket. Limits how long a request waits in the client.
-constexpr int sends_per_flush = 32;
+constexpr int sends_per_flush = 512;
 constexpr std::int64_t longest_wait_ns = 100'000'000;
 
 std::int64_t steady_ns() {

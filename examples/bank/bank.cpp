@@ -11,6 +11,8 @@ namespace {
 /// The workload "transactions" is for a node of the program `wallets`. This program has no transaction, which would
 /// limit it to one executor.
 void load(std::uint64_t index, lockstep::LoadCommand& command) {
+  if (command.is_workload("balances")) return bank::load_balances(index, command);
+  if (command.is_workload("numbered")) return bank::load_numbered(index, command);
   command.is_workload("transactions") ? wallets::load(index, command) : bank::load(index, command);
 }
 

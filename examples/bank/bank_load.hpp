@@ -28,4 +28,16 @@ inline void load(std::uint64_t index, lockstep::LoadCommand& command) {
   command.ask<Transfer>(branch, account, (random >> 7) % accounts, amount);
 }
 
+/// Generates queries for the balances of the 100,000 accounts. The prime stride visits them out of order.
+inline void load_balances(std::uint64_t index, lockstep::LoadCommand& command) {
+  const std::uint64_t account = index * 7'919 % 100'000;
+  command.ask<GetBalance>(lockstep::ref<Branch>(account % branches), account);
+}
+
+/// Generates a deposit of index + 1 in the branch index % branches. The totals then reveal a lost or repeated request.
+inline void load_numbered(std::uint64_t index, lockstep::LoadCommand& command) {
+  const std::uint64_t account = index % 100'000;
+  command.ask<Deposit>(lockstep::ref<Branch>(account % branches), account, static_cast<std::int64_t>(index + 1));
+}
+
 }  // namespace bank

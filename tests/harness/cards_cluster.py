@@ -30,7 +30,8 @@ def start(cluster, environments):
 
 def send_event(leader, event, requests=2000, status=0):
     """Sends purchases, with one special request among them (see cards/cards.cpp)."""
-    capture("env", f"EVENT={event}", *leader.client_command("bench"), "--count", str(requests), status=status)
+    bench = leader.client_command("bench", "--no-discover")  # The load ends if the event stops the leader.
+    capture("env", f"EVENT={event}", *bench, "--count", str(requests), status=status)
 
 
 def wait_bundle(cluster, i):

@@ -321,6 +321,9 @@ struct BenchOptions {
   ClientFlags client;
   LoadOptions load;       ///< The addresses and credentials are taken from `client`.
   std::string hgrm_file;  ///< Optional HdrHistogram output file.
+  std::string timeline_file;
+  std::optional<std::uint64_t> count;
+  std::optional<std::uint64_t> seconds;
   std::string workload;
   bool json = false;
 };
@@ -359,10 +362,11 @@ class ProgramWorkload final : public Workload {
   MessageBuilder builder_;
 };
 
-Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
+Result<void> write_if_requested(const std::string& path, const std::string& text) {
+  if (path.empty()) return {};
+
   std::FILE* file = std::fopen(path.c_str(), "we");
   if (file == nullptr) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
-  const std::string text = result.latency_ns.hgrm();
   const bool written = std::fwrite(text.data(), 1, text.size(), file) == text.size();
   if (std::fclose(file) != 0 || !written) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
   return {};
@@ -380,8 +384,11 @@ ExitCode bench_command(const BenchOptions& options) {
   load.port = at->port;
   load.connect_timeout = at->request_timeout;
   load.reply_timeout_ns = std::int64_t{default_timeout_ms(30'000)} * 1'000'000;
+  load.requests = options.count.value_or(options.seconds ? LoadOptions::unlimited : 1'000'000);
+  if (options.seconds) load.duration_ns = static_cast<std::int64_t>(*options.seconds) * 1'000'000'000;
+
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options); };
-  Progress progress("loading", "requests", load.requests);
+  Progress progress("loading", "requests", options.seconds ? 0 : load.requests);
   const auto result = run_load(load, factory, [&](std::uint64_t replied) { progress.update(replied); });
   progress.finish();
   if (!result) return report(result.error());
@@ -389,8 +396,12 @@ ExitCode bench_command(const BenchOptions& options) {
   if (result->replied == 0 && result->rejected != 0)
     fmt::print(stderr, "note: this workload needs a node whose program has the actor type {}\n",
                ProgramWorkload(options).first_actor_name());
-  if (!options.hgrm_file.empty())
-    if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
+
+  if (const auto written = write_if_requested(options.hgrm_file, result->latency_ns.hgrm()); !written)
+    return report(written.error());
+  if (const auto written = write_if_requested(options.timeline_file, load_timeline_csv(*result)); !written)
+    return report(written.error());
+
   if (result->disconnected) return ExitCode::system_error;
   return result->complete() && result->rejected == 0 ? ExitCode::success : ExitCode::incomplete;
 }
@@ -420,9 +431,9 @@ void add_bench(cli::Command parent, const Program& program) {
   cli::Command command = parent.add("bench", "Send this program's workload to a node and print latency percentiles",
                                     [options] { return bench_command(*options); });
   options->program = program;
-  options->load.requests = 1'000'000;
   options->client.add_to(command);
-  command.integer("--count", &options->load.requests, "Number of requests", 1);
+  command.integer("--count", &options->count, "Number of requests (default: 1000000, or no limit with --seconds)", 1);
+  command.integer("--seconds", &options->seconds, "Time limit for scheduling requests", 1, 86'400);
   command.rate("--rate", &options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive");
   command.integer("--connections", &options->load.connections, "Number of connections", 1, 10'000);
   command.integer("--depth", &options->load.depth, "Requests in flight per connection", 1, 4096);
@@ -431,6 +442,8 @@ void add_bench(cli::Command parent, const Program& program) {
   command.text("--workload", &options->workload, "Send this named workload instead of the program's default one");
   command.flag("--spin", &options->load.spin, "Poll for replies instead of sleeping");
   command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
+  command.text("--timeline", &options->timeline_file,
+               "Write the replies and latencies of each 100 ms to this CSV file");
   command.json_flag(&options->json);
 }
 

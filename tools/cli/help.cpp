@@ -55,6 +55,7 @@ constexpr std::pair<std::string_view, std::string_view> value_names[] = {
     {"--source", "NODE"},
     {"--spin-us", "N"},
     {"--table", "NAME"},
+    {"--timeline", "FILE"},
     {"--tls-ca", "FILE"},
     {"--tls-cert", "FILE"},
     {"--tls-key", "FILE"},

@@ -14,11 +14,11 @@
 #include <chrono>
 #include <cmath>
 #include <condition_variable>
+#include <cstdlib>
 #include <ctime>
 #include <mutex>
 #include <system_error>
 #include <thread>
-#include <tuple>
 #include <utility>
 
 #include "base/clock.hpp"
@@ -68,10 +68,12 @@ class LoadWorker {
   std::int64_t send_due(std::int64_t now_ns);
   void receive(Member& member);
   void count(const LoadReply& reply, std::int64_t now_ns);
+  void record_latency(std::uint64_t latency_ns, std::int64_t now_ns);
   void on_closed(Member& member);
   void retire(Member& member);
   void watch(std::size_t index, bool for_write);
   void wait(std::int64_t until_ns);
+  [[nodiscard]] bool has_all_replies(const Member& member) const;
   [[nodiscard]] bool is_done() const;
   [[nodiscard]] std::uint64_t in_flight() const;
 
@@ -205,9 +207,12 @@ void LoadWorker::receive(Member& member) {
 }
 
 void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
+  const std::int64_t awaited_from_ns = std::max(last_reply_ns_, std::abs(reply.planned_ns));
+  result_.longest_silence_ns = std::max(result_.longest_silence_ns, now_ns - awaited_from_ns);
+
   last_reply_ns_ = silent_since_ns_ = now_ns;
   replies_.fetch_add(1, std::memory_order_relaxed);
-  if (reply.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - reply.planned_ns));
+  if (reply.planned_ns >= 0) record_latency(static_cast<std::uint64_t>(now_ns - reply.planned_ns), now_ns);
   if (reply.status == LoadReply::Status::ok || reply.status == LoadReply::Status::refused) {
     ++result_.replied;
     if (reply.status == LoadReply::Status::refused) ++result_.refused;
@@ -217,8 +222,19 @@ void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
   if (result_.first_error.empty()) result_.first_error = reply.error;
 }
 
+void LoadWorker::record_latency(std::uint64_t latency_ns, std::int64_t now_ns) {
+  result_.latency_ns.add(latency_ns);
+
+  const auto interval = static_cast<std::size_t>((now_ns - start_ns_) / LoadInterval::length_ns);
+  if (interval >= result_.timeline.size()) result_.timeline.resize(interval + 1);
+  result_.timeline[interval].merge({1, latency_ns, latency_ns});
+}
+
 void LoadWorker::on_closed(Member& member) {
-  if (member.is_retired || !member.connection.reopen()) return retire(member);
+  if (member.is_retired || has_all_replies(member)) return retire(member);
+  if (!member.connection.reopen()) return retire(member);
+
+  ++result_.reconnects;
   member.is_writable = false;  // The resent requests go first.
   epoll_event event{EPOLLIN | EPOLLOUT, {.u64 = static_cast<std::uint64_t>(&member - members_.data())}};
   if (::epoll_ctl(epoll_, EPOLL_CTL_ADD, member.connection.descriptor(), &event) != 0) retire(member);
@@ -229,8 +245,7 @@ void LoadWorker::retire(Member& member) {
   if (member.is_retired) return;
   member.is_retired = true;
   result_.lost += member.connection.in_flight();
-  const bool had_all = member.connection.in_flight() == 0 && member.next_index >= options_.requests;
-  if (!had_all) {
+  if (!has_all_replies(member)) {
     const auto reason = member.connection.close_reason();
     result_.disconnected |= reason.has_value();
     if (result_.ended_by.empty())
@@ -246,17 +261,25 @@ std::uint64_t LoadWorker::in_flight() const {
   return result_.sent - result_.replied - result_.rejected - result_.trapped - result_.lost;
 }
 
-bool LoadWorker::is_done() const {
-  return std::ranges::all_of(members_, [&](const Member& member) {
-    return member.is_retired || (member.next_index >= options_.requests && member.connection.in_flight() == 0);
-  });
+bool LoadWorker::has_all_replies(const Member& member) const {
+  return member.next_index >= options_.requests && member.connection.in_flight() == 0;
 }
 
-/// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request. It
-/// reconnects only to present a new token. After any other disconnect, unanswered requests are reported as lost. Not
-/// thread-safe.
+bool LoadWorker::is_done() const {
+  return std::ranges::all_of(members_,
+                             [&](const Member& member) { return member.is_retired || has_all_replies(member); });
+}
+
+/// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request.
+/// Not thread-safe.
 class LoadConnection {
  public:
+  /// The search for the leader after a disconnect. The connections of a thread share it, so only the first one waits.
+  struct Failover {
+    std::size_t node = 0;
+    bool has_timed_out = false;
+  };
+
   /// Finds the leader and opens `options.connections` sessions with it. Waits up to 10 s for an election.
   [[nodiscard]] static Result<std::vector<LoadConnection>> open_all(const LoadOptions& options);
 
@@ -269,8 +292,9 @@ class LoadConnection {
   bool flush();
   /// Closes the session if no requests are in flight.
   void send_goodbye();
-  /// Resumes the session on the same node if the token has been replaced. Returns true on success.
-  [[nodiscard]] bool renew_token();
+  /// Resumes the session on the leader. If only one node is known, does so only with a new token. Returns true on
+  /// success.
+  [[nodiscard]] bool resume(Failover& failover);
 
   struct Reply {
     std::int64_t planned_ns = 0;
@@ -296,7 +320,7 @@ class LoadConnection {
   LoadConnection(const LoadOptions& options, client::TlsContext tls, NodeAddress node)
       : options_(options), tls_(std::move(tls)), node_(std::move(node)), token_(options.security.token) {}
   bool refresh_token();
-  [[nodiscard]] Result<void> connect();
+  [[nodiscard]] Result<void> connect(std::chrono::milliseconds timeout);
   [[nodiscard]] Result<void> handshake(client::Deadline deadline);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
 
@@ -305,6 +329,7 @@ class LoadConnection {
   const LoadOptions& options_;
   client::TlsContext tls_;
   NodeAddress node_;
+  client::NodeList nodes_{{options_.host, options_.port}, options_.others};
   std::string token_;
   client::ClientSocket socket_{-1};
   client::Session session_;
@@ -312,10 +337,16 @@ class LoadConnection {
   std::uint32_t in_flight_ = 0;
   std::vector<std::int64_t> planned_ns_;  ///< Scheduled send time of each in-flight request, indexed by slot().
   std::vector<std::byte> scratch_;        ///< For address_frame().
+  std::optional<Reply> early_reply_;      ///< A reply that arrived together with the end of a handshake.
 };
 
 /// Passed to client::Session as the current time, so its timeouts never fire. LoadWorker has its own reply timeout.
 constexpr client::Instant no_time;
+
+/// Limits the time that one silent member can take from a failover.
+constexpr std::chrono::milliseconds failover_attempt_timeout{2'000};
+/// The pause after each member has been tried. It adds to the measured outage.
+constexpr std::chrono::milliseconds failover_pause{10};
 
 /// Classifies a failed handshake: `incompatible` for a protocol mismatch, `busy` for a retryable rejection.
 Error handshake_error(const client::Session& session) {
@@ -370,7 +401,7 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& 
   connection.session_.add_capabilities(wire::capability_rate_limits);
   if (options.discover) connection.session_.discover_members();
   connection.session_.prepare_request(no_time);
-  if (const auto connected = connection.connect(); !connected) {
+  if (const auto connected = connection.connect(options.connect_timeout); !connected) {
     if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = connected.error();
     search.nodes.learn(connection.session_.take_members());
     return std::unexpected(connected.error());
@@ -390,14 +421,38 @@ bool LoadConnection::refresh_token() {
   return true;
 }
 
-// A failed write can hide the error token_expired, so any disconnect may be an expiry.
-bool LoadConnection::renew_token() {
-  return session_.id() != 0 && refresh_token() && connect();
+bool LoadConnection::resume(Failover& failover) {
+  if (session_.id() == 0) return false;
+
+  // A failed write can hide the error token_expired, so any disconnect may be an expiry.
+  const bool has_new_token = refresh_token();
+  nodes_.learn(session_.take_members());
+  if (nodes_.size() == 1) return has_new_token && connect(options_.connect_timeout);
+
+  const client::Deadline deadline = std::chrono::steady_clock::now() + options_.connect_timeout;
+  while (!failover.has_timed_out) {
+    node_ = nodes_[failover.node % nodes_.size()].address;
+    const auto connected = connect(failover_attempt_timeout);
+    if (connected) return true;
+
+    // A new session could execute the unanswered requests a second time.
+    const bool has_expired = session_.id() == 0;
+    if (has_expired || connected.error().code == ErrorCode::usage) return false;
+
+    nodes_.learn(session_.take_members());
+    ++failover.node;
+    if (failover.node % nodes_.size() == 0) std::this_thread::sleep_for(failover_pause);
+    failover.has_timed_out = std::chrono::steady_clock::now() >= deadline;
+  }
+
+  session_.on_disconnected(fmt::format("found no leader within {} ms; check the members with `lockstep cluster status`",
+                                       options_.connect_timeout.count()));
+  return false;
 }
 
 /// Opens or resumes the session. Waits and tries again if the node's rate limit rejects that.
-Result<void> LoadConnection::connect() {
-  const client::Deadline deadline = std::chrono::steady_clock::now() + options_.connect_timeout;
+Result<void> LoadConnection::connect(std::chrono::milliseconds timeout) {
+  const client::Deadline deadline = std::chrono::steady_clock::now() + timeout;
   for (;;) {
     auto socket = client::ClientSocket::connect(node_.host, node_.port, deadline);
     if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
@@ -426,7 +481,7 @@ Result<void> LoadConnection::handshake(client::Deadline deadline) {
                                              options_.connect_timeout.count()));
     }
     receive();
-    std::ignore = next_reply();
+    early_reply_ = next_reply();
   }
   if (is_closed()) return std::unexpected(handshake_error(session_));
   return {};
@@ -452,11 +507,14 @@ bool LoadConnection::flush() {
 }
 
 void LoadConnection::receive() {
+  if (early_reply_) return;  // Its text points into the input buffer.
   while (client::read_some(session_, socket_, no_time) && socket_.has_buffered_input()) {
   }
 }
 
 std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
+  if (early_reply_) return std::exchange(early_reply_, std::nullopt);
+
   while (const auto response = session_.next_response()) {
     // If the session expired, keep counting its requests as in flight, so that the run reports them as lost.
     if (!response->was_pending || response->kind == client::Response::Kind::expired) continue;
@@ -493,8 +551,8 @@ Result<void> validate(const LoadOptions& options) {
 /// Sends a Workload's requests over the native protocol.
 class NativeAdapter final : public LoadAdapter {
  public:
-  NativeAdapter(LoadConnection connection, Workload& workload)
-      : connection_(std::move(connection)), workload_(workload) {}
+  NativeAdapter(LoadConnection connection, Workload& workload, LoadConnection::Failover& failover)
+      : connection_(std::move(connection)), workload_(workload), failover_(failover) {}
   ~NativeAdapter() override { connection_.send_goodbye(); }
 
   bool can_send() const override { return connection_.can_send(); }
@@ -518,11 +576,12 @@ class NativeAdapter final : public LoadAdapter {
     if (!connection_.is_closed()) return std::nullopt;
     return connection_.reason();
   }
-  bool reopen() override { return connection_.renew_token(); }
+  bool reopen() override { return connection_.resume(failover_); }
 
  private:
   LoadConnection connection_;
   Workload& workload_;
+  LoadConnection::Failover& failover_;
 };
 
 /// Calls `progress` a few times a second until stopped.
@@ -553,7 +612,15 @@ class Reporter {
   std::thread thread_;
 };
 
-LoadResult merged(const Workers& workers, std::uint64_t requests) {
+/// Returns the number of requests that a run which ended early would still have sent, or 0 if that is unknown.
+std::uint64_t count_unsent(const LoadOptions& options, std::uint64_t sent) {
+  const double scheduled = std::ceil(options.rate * (static_cast<double>(options.duration_ns) / 1e9));
+  const bool ends_by_time = options.rate > 0 && scheduled < static_cast<double>(options.requests);
+  const std::uint64_t planned = ends_by_time ? static_cast<std::uint64_t>(scheduled) : options.requests;
+  return planned == LoadOptions::unlimited ? 0 : planned - std::min(planned, sent);
+}
+
+LoadResult merged(const Workers& workers, const LoadOptions& options) {
   LoadResult all;
   std::int64_t first_ns = INT64_MAX;
   std::int64_t last_ns = 0;
@@ -571,24 +638,37 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
     if (all.ended_by.empty()) all.ended_by = part.ended_by;
     first_ns = std::min(first_ns, worker->measured_from_ns());
     last_ns = std::max(last_ns, worker->last_reply_ns());
+
+    all.reconnects += part.reconnects;
+    all.longest_silence_ns = std::max(all.longest_silence_ns, part.longest_silence_ns);
+    all.timeline.resize(std::max(all.timeline.size(), part.timeline.size()));
+    for (std::size_t i = 0; i != part.timeline.size(); ++i) all.timeline[i].merge(part.timeline[i]);
   }
-  if (!all.ended_by.empty()) all.unsent = requests - all.sent;
+  if (!all.ended_by.empty()) all.unsent = count_unsent(options, all.sent);
   all.elapsed_ns = last_ns - std::min(first_ns, last_ns);
   return all;
 }
 
 }  // namespace
 
+void LoadInterval::merge(const LoadInterval& other) {
+  replies += other.replies;
+  total_latency_ns += other.total_latency_ns;
+  max_latency_ns = std::max(max_latency_ns, other.max_latency_ns);
+}
+
 Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& workload,
                             const std::function<void(std::uint64_t replied)>& progress) {
   LOCKSTEP_TRY(validate(options));
   std::vector<std::unique_ptr<Workload>> workloads;
+  std::vector<LoadConnection::Failover> failovers(options.threads);
   LoadAdapters connections;
   auto opened = LOCKSTEP_TRY(LoadConnection::open_all(options));
   for (std::uint32_t i = 0; i != options.connections; ++i) {
     if (i < options.threads) workloads.push_back(workload(i));
     // Connection i runs on thread i % threads, so no workload is shared between threads.
-    connections.push_back(std::make_unique<NativeAdapter>(std::move(opened[i]), *workloads[i % options.threads]));
+    const std::uint32_t thread = i % options.threads;
+    connections.push_back(std::make_unique<NativeAdapter>(std::move(opened[i]), *workloads[thread], failovers[thread]));
   }
   return run_load_on(connections, options, progress);
 }
@@ -611,7 +691,7 @@ Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions opti
     workers[0]->run(start_ns);
     for (std::thread& thread : threads) thread.join();
   }
-  return merged(workers, options.requests);
+  return merged(workers, options);
 }
 
 namespace {
@@ -638,14 +718,18 @@ std::string load_text(const LoadOptions& options, const LoadResult& result) {
   for (const Percentile& p : percentiles)
     text += fmt::format(" {} {:.1f} ", p.name, microseconds(result.latency_ns.percentile(p.percent)));
   text += fmt::format(" max {:.1f}\n", microseconds(result.latency_ns.max()));
+  if (result.reconnects != 0)
+    text += fmt::format("{}; the longest time without a reply was {} ms\n", pluralize(result.reconnects, "reconnect"),
+                        result.longest_silence_ns / 1'000'000);
   if (result.refused != 0) text += fmt::format("{} of the replies were refusals\n", result.refused);
   if (result.rejected + result.trapped != 0)
     text +=
         fmt::format("{} rejected, {} trapped; first error: {}\n", result.rejected, result.trapped, result.first_error);
   if (!result.complete())
-    text += fmt::format(
-        "INCOMPLETE: {} requests, {} succeeded, {} rejected, {} trapped, {} lost and {} never sent: {}\n",
-        options.requests, result.replied, result.rejected, result.trapped, result.lost, result.unsent, result.ended_by);
+    text +=
+        fmt::format("INCOMPLETE: {} requests, {} succeeded, {} rejected, {} trapped, {} lost and {} never sent: {}\n",
+                    result.sent + result.unsent, result.replied, result.rejected, result.trapped, result.lost,
+                    result.unsent, result.ended_by);
   return text;
 }
 
@@ -655,7 +739,7 @@ std::string load_json(const LoadOptions& options, const LoadResult& result) {
   latency["max"] = result.latency_ns.max();
   latency["mean"] = result.latency_ns.mean();
   const nlohmann::json report{{"schema", "lockstep.bench/1"},
-                              {"requests", options.requests},
+                              {"requests", result.sent + result.unsent},
                               {"planned_rate", options.rate},
                               {"rate", result.rate()},
                               {"connections", options.connections},
@@ -668,11 +752,24 @@ std::string load_json(const LoadOptions& options, const LoadResult& result) {
                               {"rejected", result.rejected},
                               {"trapped", result.trapped},
                               {"lost", result.lost},
+                              {"reconnects", result.reconnects},
+                              {"longest_silence_ns", result.longest_silence_ns},
                               {"elapsed_ns", result.elapsed_ns},
                               {"latency_ns", latency},
                               {"first_error", result.first_error},
                               {"ended_by", result.ended_by}};
   return json_text(report);
+}
+
+std::string load_timeline_csv(const LoadResult& result) {
+  std::string text = "start_ms,replies,mean_latency_ns,max_latency_ns\n";
+  std::int64_t start_ms = 0;
+  for (const auto& [replies, total_latency_ns, max_latency_ns] : result.timeline) {
+    text += replies == 0 ? fmt::format("{},0,,\n", start_ms)
+                         : fmt::format("{},{},{},{}\n", start_ms, replies, total_latency_ns / replies, max_latency_ns);
+    start_ms += LoadInterval::length_ns / 1'000'000;
+  }
+  return text;
 }
 
 }  // namespace lockstep

@@ -8,6 +8,9 @@
 ///
 /// With rate 0, it runs a closed loop: each connection keeps `depth` requests in flight, timed from when they are sent.
 /// Use this mode to measure throughput, not latency.
+///
+/// If a member of a cluster closes a connection, the generator resumes the session on the leader. The unanswered
+/// requests keep their scheduled times, so their latencies include the outage.
 
 #include <chrono>
 #include <cstdint>
@@ -79,21 +82,34 @@ class Workload {
 using WorkloadFactory = std::function<std::unique_ptr<Workload>(std::uint32_t thread)>;
 
 struct LoadOptions {
+  static constexpr std::uint64_t unlimited = UINT64_MAX;
+
   std::string host = "127.0.0.1";
   std::uint16_t port = 0;
-  std::uint64_t requests = 100'000;
-  double rate = 0;  ///< Total requests per second, or 0 to send as fast as replies arrive.
+  std::uint64_t requests = 100'000;  ///< May be `unlimited` if there is a duration.
+  double rate = 0;                   ///< Total requests per second, or 0 to send as fast as replies arrive.
   std::uint32_t connections = 16;
   std::uint32_t depth = 64;                        ///< In-flight request limit per connection. The node may lower it.
   std::uint32_t threads = 1;                       ///< Connections are divided among the threads.
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
-  std::int64_t duration_ns = INT64_MAX;            ///< Sending stops after this long.
+  std::int64_t duration_ns = INT64_MAX;            ///< No request is scheduled after this long.
   std::chrono::milliseconds connect_timeout{20'000};  ///< Limits each handshake, and the search for the leader.
   ClientSecurity security = {};
   std::vector<NodeAddress> others = {};  ///< Members to try if `host` is unreachable or is not the leader.
   bool discover = true;                  ///< Also try the addresses that the members report.
   bool spin = false;                     ///< Poll for replies instead of sleeping.
+};
+
+/// The replies and errors that arrived during one interval of a run, excluding those of the warm-up.
+struct LoadInterval {
+  static constexpr std::int64_t length_ns = 100'000'000;
+
+  std::uint64_t replies = 0;
+  std::uint64_t total_latency_ns = 0;
+  std::uint64_t max_latency_ns = 0;
+
+  void merge(const LoadInterval& other);
 };
 
 struct LoadResult {
@@ -110,8 +126,12 @@ struct LoadResult {
   std::string first_error;      ///< Error text of the first rejected request or failed handler, if any.
   std::string ended_by;         ///< Reason for lost or unsent requests, if any.
 
+  std::uint64_t reconnects = 0;         ///< Sessions that were resumed on a new connection.
+  std::int64_t longest_silence_ns = 0;  ///< Longest time that a thread waited until any reply arrived.
+  std::vector<LoadInterval> timeline;   ///< Consecutive intervals from the start of the run to the last reply.
+
   /// Returns true if every request received a reply or an error.
-  [[nodiscard]] bool complete() const { return lost == 0 && unsent == 0; }
+  [[nodiscard]] bool complete() const { return lost == 0 && unsent == 0 && ended_by.empty(); }
   [[nodiscard]] double rate() const {
     return elapsed_ns <= 0 ? 0 : static_cast<double>(latency_ns.count()) * 1e9 / static_cast<double>(elapsed_ns);
   }
@@ -127,12 +147,15 @@ struct LoadResult {
 [[nodiscard]] Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions options,
                                              const std::function<void(std::uint64_t replied)>& progress = {});
 
-// Formats load generator results as text or JSON.
+// Formats load generator results as text, JSON or CSV.
 
 /// Formats throughput, latency percentiles in microseconds, and errors.
 [[nodiscard]] std::string load_text(const LoadOptions& options, const LoadResult& result);
 
 /// Formats the result as a JSON object with latencies in nanoseconds.
 [[nodiscard]] std::string load_json(const LoadOptions& options, const LoadResult& result);
+
+/// Formats the timeline as CSV with a header. An interval without replies has no latencies.
+[[nodiscard]] std::string load_timeline_csv(const LoadResult& result);
 
 }  // namespace lockstep

@@ -69,7 +69,15 @@ def test_requests_queries_and_streams():
             bench(500, "--connections", "1", "--depth", "1")
             bench(50_000, "--connections", "2", "--depth", "4096")  # This fills the rings.
             bench(5000, "--spin", "--workload", "deposits")
-            fails(2, ["available workloads: transactions, deposits"], bank, "bench", *connect, "--workload", "none")
+            fails(
+                2,
+                ["available workloads: balances, numbered, transactions, deposits"],
+                bank,
+                "bench",
+                *connect,
+                "--workload",
+                "none",
+            )
             serve_fails(7, ["bank.sock", "another path"], bank, "second", *ipc)
             other.stop()
         assert not os.path.exists("bank.sock")

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Startup and shutdown of `serve` in unusual conditions, and the reports of `bench`."""
 
+import csv
 import json
 import os
 import re
@@ -14,7 +15,7 @@ import pytest
 from cluster import write_config
 from node import Node, Process, free_ports, run
 from programs import bank
-from support import any_ports, fails, load, serve
+from support import any_ports, fails, load, run_json, serve
 
 
 def expect_exit(process, status, *patterns):
@@ -54,6 +55,54 @@ def test_bench_writes_the_latency_distribution():
     values, percentiles, counts = ([float(row[column]) for row in rows] for column in range(3))
     assert all(column == sorted(column) for column in (values, percentiles, counts)), rows
     assert (percentiles[-1], counts[-1]) == (1, 200), rows
+
+
+def test_bench_stops_at_its_duration_or_its_count():
+    with serve(bank, "data") as node:
+        bench = node.client_command("bench")
+        assert run_json(*bench, "--seconds", "1", "--rate", "500")["replied"] == 500
+        assert run_json(*bench, "--seconds", "1000", "--count", "70")["replied"] == 70
+
+        closed_loop = run_json(*bench, "--seconds", "1", "--connections", "1", "--depth", "1")
+        assert closed_loop["requests"] == closed_loop["replied"], closed_loop
+
+
+def start_bench(node, *arguments, **options):
+    bench = Process(*node.client_command("bench", "--json", *arguments), **options)
+    bench.wait("requests are served", lambda: node.metrics()["lockstep_requests_total"] > 100)
+    return bench
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_bench_executes_each_request_once_across_a_failover(new_cluster, fault):
+    with new_cluster(bank) as cluster:
+        leader = cluster.leader()
+        arguments = "--workload numbered --seconds 4 --rate 2000 --senders 2 --timeline timeline.csv".split()
+        bench = start_bench(cluster.nodes[leader], *arguments)
+        getattr(cluster, fault)(leader)
+
+        report = json.loads(bench.finish())
+        assert report["replied"] == 8000 and report["reconnects"] >= 16, report
+
+        query = cluster.nodes[cluster.leader()].client_command("query")
+        totals = [run_json(*query, f"bank.Branch/{key}", "bank.GetTotal")["body"]["amount"] for key in range(16)]
+        assert sum(totals) == sum(range(1, 8001))
+
+    rows = list(csv.DictReader(Path("timeline.csv").read_text().splitlines()))
+    assert [int(row["start_ms"]) for row in rows] == list(range(0, 100 * len(rows), 100))
+    assert sum(int(row["replies"]) for row in rows) == 8000
+    assert max(int(row["max_latency_ns"] or 0) for row in rows) == report["latency_ns"]["max"]
+    assert 0 < report["longest_silence_ns"] <= report["latency_ns"]["max"]
+
+
+def test_bench_gives_up_without_a_leader(new_cluster):
+    with new_cluster(bank) as cluster:
+        leader = cluster.nodes[cluster.leader()]
+        bench = start_bench(leader, "--seconds", "1000", "--rate", "1000", env={"LOCKSTEP_TIMEOUT_MS": "5000"})
+
+    report = json.loads(bench.finish(7))
+    assert "found no leader within 5000 ms" in report["ended_by"]
+    assert report["replied"] + report["lost"] + report["unsent"] == 1_000_000, report
 
 
 def test_bench_explains_a_server_that_never_replies():

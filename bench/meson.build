@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 if not get_option('unit_only')
-  test('bench', python, args: [pytest, '-p', 'no:cacheprovider', files('support/report_test.py')], suite: 'source')
+  test('bench', python, args: [pytest, '-p', 'no:cacheprovider', files('cluster/checks_test.py', 'support/report_test.py')],
+    suite: 'source')
   subdir('hosted')
   subdir('large')
   subdir('ledger')

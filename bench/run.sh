@@ -15,16 +15,19 @@ known() {
   for source in bench/*/bench_*.cpp bench/*/bench_*.py; do folder=$(basename "$(dirname "$source")"); echo "${folder//_/-}"; done | sort
 }
 
+asks_for_help() { [[ " $* " == *" --help "* || " $* " == *" -h "* ]]; }
+
 usage() {
   cat <<TXT
 usage: ./dev bench [NAME...] [-- OPTION...]
        ./dev bench --list
+       ./dev bench cluster [--help | --hosts A,B,C] [OPTION...]
        ./dev bench instructions [--help | OPTION...]
 
 Builds and runs the named benchmarks. The default is all of them:
   $(known | paste -sd' ')
 
-Options after -- are passed to each benchmark:
+Options after a name or after -- are passed to each benchmark:
   --seconds N   Time limit
   --mib N       Journal size (replay) or state size (backup)
   --messages N  Number of messages for the debugging commands (replay only)
@@ -32,6 +35,7 @@ Options after -- are passed to each benchmark:
   --help        Describe the benchmark
 
 A successful run replaces build/bench-results/NAME with its results (.csv), histograms (.hgrm) and plots (.svg).
+A failed run leaves what it has written in build/bench-results/NAME.new.
 On a shared machine, run "chrt -f 50 ./dev bench NAME" as root. Do not use chrt for a benchmark that starts
 servers, because it starves the kernel threads that complete disk writes.
 TXT
@@ -58,10 +62,11 @@ trap 'stop 1' HUP
 trap 'stop 2' INT
 trap 'stop 15' TERM
 fresh=
-trap '[[ -z $fresh ]] || rm -rf "$fresh"' EXIT
+trap '[[ ! -d $fresh ]] || rmdir --ignore-fail-on-non-empty "$fresh"' EXIT
 
 names=()
 while [[ $# -gt 0 ]]; do
+  [[ ${#names[@]} -eq 0 || $1 != -* || $1 == -- ]] || break
   case $1 in
     --help | -h) usage; exit ;;
     --list) known; exit ;;
@@ -81,6 +86,11 @@ for name in "${names[@]}"; do
     targets=("$folder/$stem")
     run=("build/bench/$folder/$stem")
   fi
+  if asks_for_help "$@" && [[ -f $folder/$stem.py ]]; then
+    "${run[@]}" --help
+    continue
+  fi
+
   supervised ninja -C build/bench "${targets[@]}" >&2
   printf '\n==> %s\n' "$name" >&2
   fresh=$results.new
@@ -92,4 +102,5 @@ for name in "${names[@]}"; do
   rm -rf "$results"
   mv "$fresh" "$results"
   printf 'results are in %s\n' "$results"
+  [[ ! -e $results/report.html ]] || printf 'open %s\n' "$results/report.html"
 done

@@ -66,6 +66,7 @@ NEEDS = {
     "rclone": "backup",
     "redis-tools": "authentication corpus kv_commands kv_crash",
     "sql": "history_campaign",
+    "ssh iproute2 mount openssl": "bench_cluster",
     "strace": "backup quiet_executor",
     "typescript": (
         "client_packages client_scenario earlier_version exchange_demo game identity_providers keyed_clients "

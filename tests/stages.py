@@ -36,7 +36,8 @@ NEEDED_BY = {
     "lint": f"{BUILD} *.cpp *.hpp .clang-tidy tools/lint/*",
     "end-to-end-rest": f"{END_TO_END} deploy/* tests/divergence/* tests/explore/* bench/large/*",
     "asan": f"{NODE} {TEST_MAIN} clients/cpp/* tools/load/* tests/fuzz/*",
-    "campaigns": f"{END_TO_END} {SIMULATIONS} tests/campaigns/* tests/explore/* tests/faults/* tests/samples/*",
+    "campaigns": f"{END_TO_END} {SIMULATIONS} tests/campaigns/* tests/explore/* tests/faults/* tests/samples/* "
+    "bench/cluster/* bench/support/*.py",
     "asan-rest": f"{LIBRARY} {SIMULATIONS} tools/*_test.cpp examples/*_test.cpp",
     "tsan": f"{BUILD} runtime/* server/* clients/cpp/* tools/load/*",
     "compilers": f"{SDK} runtime/executor/* tests/determinism/* !*_test.cpp",

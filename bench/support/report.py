@@ -18,9 +18,13 @@ def number(value):
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
 
+def cell_text(cell):
+    return number(cell) if isinstance(cell, float) else str(cell)
+
+
 def print_table(header, rows):
     """Left-aligns the first column and right-aligns the others."""
-    lines = [[number(cell) if isinstance(cell, float) else str(cell) for cell in row] for row in (header, *rows)]
+    lines = [[cell_text(cell) for cell in row] for row in (header, *rows)]
     first, *widths = (max(map(len, column)) for column in zip(*lines))
     print()
     for name, *cells in lines:
@@ -49,8 +53,9 @@ class Report:
         print_table(header, rows)
         self.save(subject, header, rows)
 
-    def lines(self, subject, title, x_label, y_label, lines):
-        """Plots {name: [(x, y)]}. The y axis is logarithmic if the values span more than a factor of 100."""
+    def lines(self, subject, title, x_label, y_label, lines, axes="set logscale x 2\n"):
+        """Plots {name: [(x, y)]}. The y axis is logarithmic if the values span more than a factor of 100. `axes` has
+        commands of gnuplot."""
         values = [y for points in lines.values() for _, y in points]
         is_wide = values and 0 < 100 * min(values) < max(values)
         self._plot(
@@ -59,7 +64,7 @@ class Report:
             x_label,
             y_label,
             lines,
-            "set logscale x 2\n" + "set logscale y\n" * bool(is_wide),
+            axes + "set logscale y\n" * bool(is_wide),
             "linespoints",
         )
 

@@ -29,14 +29,15 @@ def fatal(message):
 
 
 def exit_on_signals():
-    """Turns SIGTERM and SIGHUP into SystemExit, so that the servers are stopped and their data is removed."""
+    """Turns SIGINT, SIGTERM and SIGHUP into SystemExit, so that the servers are stopped and their data is removed."""
+    signals = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
     def handle(number, _frame):
-        for each in (signal.SIGTERM, signal.SIGHUP):
+        for each in signals:
             signal.signal(each, signal.SIG_IGN)
         sys.exit(128 + number)
 
-    for each in (signal.SIGTERM, signal.SIGHUP):
+    for each in signals:
         signal.signal(each, handle)
 
 
@@ -102,9 +103,8 @@ def run_load(command):
 
 
 def load_sample(figures, hgrm, hgrm_units_per_us=1):
-    """Converts the JSON report and the histogram file of lockstep's load generator."""
-    with open(hgrm) as file:
-        rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
+    """Converts the JSON report and the text of the histogram file of lockstep's load generator."""
+    rows = [line.split() for line in hgrm.splitlines() if line.strip() and line[0] != "#"][1:]
     curve = [(float(row[0]) / hgrm_units_per_us, float(row[1]), int(row[2])) for row in rows]
     latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "max"))
     return Sample(figures["requests"], figures["rate"], *latencies, curve)
@@ -112,11 +112,11 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
 
 def native_load(program, address, requests, *arguments):
     """Runs `program bench`, which fails unless every request gets a reply."""
-    with tempfile.NamedTemporaryFile() as hgrm:
+    with tempfile.NamedTemporaryFile("r") as hgrm:
         # A baseline of version 0.5 knows only the old name of --count.
         command = [program, "bench", "--connect", address, "--requests", str(requests)]
         report = run_load([*command, "--json", "--hgrm", hgrm.name, *map(str, arguments)])
-        return load_sample(json.loads(report), hgrm.name, hgrm_units_per_us=1000)
+        return load_sample(json.loads(report), hgrm.read(), hgrm_units_per_us=1000)
 
 
 class RespServer(Server):

@@ -4,52 +4,15 @@
 import contextlib
 import csv
 import functools
-import json
-import os
 import tempfile
-import threading
 import time
 from pathlib import Path
 
 from cluster import Cluster
 from node import Node
-from servers import fatal, native_load, run_load
+from servers import native_load, run_load
 
 ONE_IN_FLIGHT = ("--connections", 1, "--depth", 1)
-
-
-def stolen_s():
-    """Returns the CPU time that a hypervisor has withheld from this machine. See proc_stat(5)."""
-    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
-
-
-def tail_latency(run, work):
-    """10,000 requests/s on one node, with a snapshot halfway"""
-    bank, seconds = run.example("bank"), run.options.seconds
-    (floor,) = run.alternate(
-        [lambda: json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))],
-        key=lambda probe: probe["sync"],
-    )
-    with Node(bank, f"{work}/data") as node:
-        snapshot = threading.Timer(seconds / 2, node.post, ["/snapshot"])
-        snapshot.daemon = True
-        snapshot.start()
-        stolen_before_s = stolen_s()
-        sample = native_load(bank, node.addresses["listen"], int(seconds * 10_000), "--rate", 10_000)
-        print(f"    CPU steal time: {stolen_s() - stolen_before_s:.1f} s in {seconds:g} s", flush=True)
-        if node.metrics()["lockstep_snapshots_total"] == 0:
-            fatal("no snapshot finished during the run; increase --seconds")
-    label = "Round trip + sync"
-    run.compare("One node, 10,000/s, p50", " µs", sample.p50, label, floor["round_trip"] + floor["sync"], at_most=2.0)
-    run.compare(
-        "One node, 10,000/s, p99",
-        " µs",
-        sample.p99,
-        label + ", p99",
-        floor["round_trip_p99"] + floor["sync_p99"],
-        at_most=5.0,
-    )
-    run.report.percentiles("tail", "bank, one node, fsync, 10,000 requests/s", {"lockstep": sample.distribution})
 
 
 def programs(run):
@@ -136,7 +99,7 @@ def shared_memory(run, work):
             )
 
     def cache_line_ns():
-        return json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))["regime_ns"]
+        return float(run_load([f"{run.options.build}/bench/workloads/floor_probe"]))
 
     ours, bare = run.alternate([node_ns, cache_line_ns], key=float)
     run.compare("Shared memory, one in flight, p50", " ns", ours, "Round trip of a cache line", bare, at_most=10.0)
@@ -196,4 +159,4 @@ def journal_size(run, work):
     )
 
 
-ALL = [tail_latency, one_node, replication, durability, shared_memory, replay, executors, journal_size]
+ALL = [one_node, replication, durability, shared_memory, replay, executors, journal_size]

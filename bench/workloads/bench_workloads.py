@@ -9,7 +9,6 @@ from goals import Run
 
 
 def add_options(parser):
-    parser.add_argument("--seconds", type=float, default=60, help="duration of tail-latency (default: 60)")
     parser.add_argument(
         "--baseline",
         metavar="BANK",

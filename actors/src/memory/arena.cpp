@@ -278,12 +278,6 @@ template <bool copies>
 /// must clear it.
 template <bool copies>
 [[gnu::noinline]] std::byte* Arena::hash_log(std::byte* copy) {
-  constexpr std::size_t long_log_bytes = 16U << 10U;
-  if (!copies && log_.contents().size() > long_log_bytes) [[unlikely]] {
-    hash_long_log();
-    return nullptr;
-  }
-
   const UndoLog::Entry* entry = log_.first_entry();
   do {
     hash_entry<copies>(*entry, copy);
@@ -295,7 +289,7 @@ template <bool copies>
 template std::byte* Arena::hash_log<false>(std::byte*);
 template std::byte* Arena::hash_log<true>(std::byte*);
 
-/// The lines that a long handler has written may have left the cache and the TLB, so this loop loads them ahead.
+/// A long handler that fills fresh memory pushes its earlier writes out of the cache, so this loop loads them ahead.
 [[gnu::noinline]] void Arena::hash_long_log() {
   constexpr std::size_t lead_entries = 12;
   const auto* const end = reinterpret_cast<const UndoLog::Entry*>(std::to_address(log_.contents().end()));
@@ -339,9 +333,12 @@ template std::byte* Arena::hash_log<true>(std::byte*);
 }
 
 [[gnu::noinline]] void Arena::commit_unlogged() {
+  constexpr std::size_t long_log_bytes = 16U << 10U;
   if (!overflow_.empty()) absorb_overflow();
   if (log_.has_zeros()) {
     hash_log_with_zeros();
+  } else if (log_.contents().size() > long_log_bytes) {
+    hash_long_log();
   } else if (log_.has_entries()) {
     hash_log<false>(nullptr);
   }

@@ -50,16 +50,18 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       hash_secret_(context_, options.initial_members) {}
 
 int Replicator::do_work(const Now& now) {
-  context_.state.set_time(now);
-  if (context_.state.has_ended()) return run_duty_cycle(now, /*polls_journal=*/false);
   int done = 0;
-  if (context_.writer.durability() == Durability::none) {
+  if (context_.writer.durability() == Durability::none && !context_.state.has_ended()) {
     if (appender_.has_sealed()) done = appender_.commit_ahead();
     // Let the executors run first, but not twice in a row.
     has_deferred_work_ = done != 0 && !has_deferred_work_;
     if (has_deferred_work_) return done;
-    if (appender_.has_unappended()) log_committed(now);
   }
+
+  context_.state.set_time(now);
+  if (context_.state.has_ended()) return run_duty_cycle(now, /*polls_journal=*/false);
+  if (appender_.has_unappended()) log_committed(now);
+
   const int completions = context_.writer.reap(now.steady_ns);
   const bool polls_journal = completions != 0 || !awaits_input(now);
   if (!polls_journal && !has_input()) {

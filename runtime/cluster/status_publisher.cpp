@@ -96,7 +96,9 @@ void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchPro
   fetching_ = download;
   if (verdict.has_lost_batches && !health_.has_lost_batches) counters_.losses_total.add();
   health_ = verdict;
-  if (now_ms < next_refresh_ms_) return;
+
+  const bool has_same_members = std::ranges::equal(context_.engine.membership(), members_, {}, {}, &MemberView::member);
+  if (has_same_members && now_ms < next_refresh_ms_) return;
   next_refresh_ms_ = now_ms + members_refresh_interval_ms;
   members_ = view_of(context_.engine, [this](consensus::NodeId node) { return context_.peers.is_connected(node); });
   const auto& diverged = context_.agreement.differing();

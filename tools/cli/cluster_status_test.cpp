@@ -328,6 +328,9 @@ TEST_CASE("the survivor of a lost quorum has the most recent log, whatever it kn
     REQUIRE(kinds_of(faults) == "no_quorum");
     CHECK(faults[0].remedies[1].contains("on the host of node 3"));
   }
+
+  const ClusterRow without_term = row_with(4, 0, 90, 90);
+  CHECK(diagnose(make_cluster_report({restarted, without_term}, {}), {}).at(0).remedies[1].contains("host of node 4"));
 }
 
 TEST_CASE("voters that only the leader reaches are counted apart") {

@@ -81,10 +81,13 @@ class ClusterDiagnosis {
 
   void add_quorum_loss(const Rows& unreachable) {
     // Logs are compared as in an election (Raft, section 5.4.1). A former leader may have the longest log, although it
-    // lacks what its successor has committed. Version 0.5.0 reports no term, so its commit index has to serve.
-    const auto log_end = [](const ClusterRow& row) {
-      const std::uint64_t term = row.status.cluster.last_term;
-      return std::tuple(!row.error, term, term == 0 ? row.committed_batch : 0, row.last_batch);
+    // lacks what its successor has committed. Version 0.5.0 reports no term, so commit indexes may have to serve.
+    const auto lacks_term = [](const ClusterRow& row) {
+      return row.last_batch != 0 && row.status.cluster.last_term == 0;
+    };
+    const bool has_terms = std::ranges::none_of(cluster_.rows, lacks_term);
+    const auto log_end = [&](const ClusterRow& row) {
+      return std::tuple(!row.error, has_terms ? row.status.cluster.last_term : row.committed_batch, row.last_batch);
     };
     const ClusterRow& survivor = *std::ranges::max_element(cluster_.rows, {}, log_end);
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import lockstep
 import pytest
 
-from node import Node, Redis, capture, run, timeout_s, wait_until
+from node import Node, Redis, run, timeout_s
 from programs import bank, kv, ledgers
 from support import fails, journal_records, run_json, serve, with_resp
 from token_connections import Native, connect_http, get, unauthenticated
@@ -41,13 +41,7 @@ def test_a_block_reaches_all_members_and_survives_a_failover(issuer, new_cluster
         admins, away = cluster.admins(), (cluster.leader() + 1) % 3
         principal = int(run(bank, "credentials", "principal", "--subject", "alice", "--admin", *admins))
 
-        def names_the_leader():
-            leader = cluster.leader()
-            flags = "--timeout-ms", "200", "--admin", cluster.admin((leader + 1) % 3)
-            advice = f"admin address of node {leader + 1} (client address {cluster.nodes[leader].addresses['listen']})"
-            return advice in capture(bank, "credentials", "unblock", "7", *flags).stderr
-
-        wait_until("a follower names the leader", names_the_leader)
+        assert change("unblock", 7, admins[away])["pending"] == []  # A follower's address leads to the leader.
         cluster.kill(away)
         nodes = [cluster.nodes[i] for i in cluster.running()]
         own, others = [connect_http(node) for node in nodes], [connect_http(node) for node in nodes]

@@ -35,10 +35,10 @@ def road(request, monkeypatch):
     return request.param
 
 
-def steps(heading, admins=(), data="data"):
+def steps(heading, data="data"):
     """Returns the commands in one section of the guide, for the programs and nodes of this test."""
     section = guide.split(f"\n#### {heading}\n")[1].split("\n#")[0]
-    names = {"lockstep": [lockstep], "bank-1": [cards], "bank-2": [cards_fixed], "$all": admins, "DIR": [data]}
+    names = {"lockstep": [lockstep], "bank-1": [cards], "bank-2": [cards_fixed], "DIR": [data]}
     names["BACKUP"] = ["backup"]
     lines = re.findall(r"(?m)^ {4,}((?:lockstep|bank-\d) .*)", section)
     return [[part for word in shlex.split(line, comments=True) for part in names.get(word, [word])] for line in lines]
@@ -199,7 +199,12 @@ class Incident:
         return self.cluster.nodes[self.cluster.leader()]
 
     def steps(self, heading):
-        return steps(heading, self.admins)
+        """Adds the addresses before the other flags, as in the commands that the tools suggest."""
+        commands = steps(heading)
+        for command in commands:
+            at = next((i for i, word in enumerate(command) if word.startswith("--")), len(command))
+            command[at:at] = ["--admin", *self.admins]
+        return commands
 
     def drive(self, reads_clock=False, fences=()):
         told = ask(self.leader(), "Drive", reads_clock=reads_clock)
@@ -219,7 +224,7 @@ class Incident:
 
     def repair(self, expected, has_break=False):
         status, upgrade, unfence = self.steps("Some members are fenced")
-        fails(1, [shlex.join(unfence)], *status)
+        fails(5, [shlex.join(unfence)], *status)
         assert total(self.leader()) == expected
         assert shlex.join(unfence) in run(*upgrade, "--max-pause", "60")  # A loaded machine needs the time.
         assert "has the state that clients saw" in run(*unfence)
@@ -261,10 +266,10 @@ def test_one_member_reads_another_clock_value(incident):
     told = incident.drive(reads_clock=True, fences=[fenced])
     assert total(incident.leader()) == told
     status, upgrade, unfence = incident.steps("Some members are fenced")
-    fails(1, ["first fix the cause"], *status)
-    fails(5, ["has not answered"], *unfence[:4], incident.admins[incident.first_leader])
+    fails(5, ["fix it", shlex.join(unfence)], *status)
     run(*upgrade, "--without-members", str(down + 1), "--max-pause", "60")
-    run(*unfence)
+    run(*unfence[:4], incident.admins[incident.first_leader])
+    fails(5, ["has not answered"], *unfence)
     cluster.start(down)
     # It gets a snapshot, or else it replays the clock read and is fenced.
     cluster.wait("the third member runs the fix", lambda: cluster.nodes[down].try_status().get("release") == 2)
@@ -306,7 +311,7 @@ def test_the_leader_differs_from_the_others(incident, still_serves):
     told = incident.drive(fences=followers[:1] if still_serves else range(3))
 
     preview, chosen, unfence = incident.steps("The leader differs from the others")
-    chosen[chosen.index("--from") + 1] = str(followers[0] + 1)
+    chosen[chosen.index("--source") + 1] = str(followers[0] + 1)
     for options in [], ["--confirm"]:
         output = capture(*preview, *options, status=1)
         assert f"a replay supports node {followers[0] + 1}" in output.stdout and shlex.join(chosen) in output.stderr

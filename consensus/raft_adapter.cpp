@@ -348,15 +348,20 @@ void RaftAdapter::advance_commit_index() {
   if (index > commit_index_ || !options_.rules.monotonic_commit) commit_index_ = index;
 }
 
-/// A driver that sends the entries itself needs the append requests of new batches only in place of heartbeats.
+/// A driver that sends the entries itself needs the append requests of new batches only in place of heartbeats. Each
+/// peer has its own time, because libraft sends a peer that it is probing only one request for each heartbeat.
 void RaftAdapter::report_messages(const raft_event& cause, const raft_update& output, Update& update) {
   const bool are_heartbeats =
       options_.in_flight_entries == 0 && cause.type == RAFT_SUBMIT && cause.submit.entries[0].type == RAFT_COMMAND;
-  const bool omits_requests = are_heartbeats && now_ms_ < next_heartbeat_ms_;
-  if (are_heartbeats && !omits_requests) next_heartbeat_ms_ = now_ms_ + options_.heartbeat_ms / 3;
 
-  for (const raft_message& message : std::span(output.messages.batch, output.messages.n))
-    if (!omits_requests || message.type != RAFT_APPEND_ENTRIES) report_message(message, update);
+  for (const raft_message& message : std::span(output.messages.batch, output.messages.n)) {
+    if (are_heartbeats && message.type == RAFT_APPEND_ENTRIES) {
+      std::uint64_t& due_ms = heartbeat_due_ms_[message.server_id];
+      if (now_ms_ < due_ms) continue;
+      due_ms = now_ms_ + options_.heartbeat_ms / 3;
+    }
+    report_message(message, update);
+  }
 }
 
 [[gnu::noinline]] void RaftAdapter::report_message(const raft_message& message, Update& update) {

@@ -140,7 +140,7 @@ class RaftAdapter {
   ::raft raft_{};
   std::optional<Error> fatal_error_;  ///< The error that stopped the engine. All later calls return it.
   std::uint64_t now_ms_ = 0;
-  std::uint64_t next_heartbeat_ms_ = 0;  ///< See report_messages().
+  std::map<NodeId, std::uint64_t> heartbeat_due_ms_;  ///< See report_messages().
   bool may_lead_ = true;
   bool lost_unsynced_ = false;
   Index recovery_target_index_ = 0;

@@ -66,6 +66,23 @@ TEST_CASE_FIXTURE(Elected, "hint() sends the commit index to an idle follower") 
   CHECK(update.messages.size() == 1);  // Nothing is sent to node 3, which has not acknowledged any entry yet.
 }
 
+TEST_CASE("a busy leader whose driver sends the entries makes few requests, but one for each heartbeat of each peer") {
+  RaftOptions options = options_of(1, {});
+  options.in_flight_entries = 0;
+  LoneEngine leader(options, bootstrap_state(voters(3)));
+  leader.persisted(leader.elect(2).appends.at(0).ticket);
+  leader.receive(2, AppendReply{leader.status().term, 0, 2});  // Node 3 stays silent, so libraft probes it.
+
+  constexpr std::uint32_t heartbeats = 8;
+  std::uint32_t requests[4] = {};
+  for (std::uint32_t ms = 0; ms != heartbeats * options.heartbeat_ms; ++ms) {
+    leader.pass(1);
+    for (const Message& message : leader.submit(1).messages) ++requests[message.peer];
+  }
+  CHECK(requests[2] == 3 * heartbeats);
+  CHECK(requests[3] == heartbeats);
+}
+
 TEST_CASE_FIXTURE(Elected, "a slow follower receives the commit index after it catches up") {
   CHECK(leader.receive(2, AppendReply{term, 0, 2}).messages.empty());  // Commits the entry.
   REQUIRE(leader.status().commit_index == 2);

@@ -40,8 +40,9 @@ inline RaftOptions options_of(NodeId id, const RaftRules& rules) {
 
 class LoneEngine {
  public:
-  explicit LoneEngine(StoredState state, const RaftRules& rules = {}, NodeId id = 1) {
-    engine_ = must(make_raft_engine(options_of(id, rules)));
+  explicit LoneEngine(StoredState state, const RaftRules& rules = {}, NodeId id = 1)
+      : LoneEngine(options_of(id, rules), std::move(state)) {}
+  LoneEngine(const RaftOptions& options, StoredState state) : engine_(must(make_raft_engine(options))) {
     REQUIRE(engine_->start(now_ms_, std::move(state), update_));
   }
 

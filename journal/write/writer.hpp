@@ -81,8 +81,8 @@ class JournalWriter {
   /// Returns true while a truncation is in progress: from the truncate_to() call until its TRUNCATE block is durable.
   [[nodiscard]] bool truncating() const { return truncate_target_ || durable_ < truncate_block_; }
 
-  /// Handles completions and submits pending work. Call it in every poll iteration with the monotonic time. Returns the
-  /// number of steps performed.
+  /// Handles completions and submits pending work. Takes the monotonic time. See is_steady() for when to call it.
+  /// Returns the number of steps performed.
   int poll(std::int64_t now_ns);
   /// Returns true if poll() needs no call before a disk completion or deadline_ns(), except for background work that
   /// was requested since the last call.

@@ -19,6 +19,8 @@ constexpr std::uint64_t step_bytes = 1U << 20U;
 /// A request takes no more batches once it has this size. A follower hears from its leader only when a whole request
 /// has arrived, which takes long on a slow network.
 constexpr std::uint64_t full_request_bytes = 64U << 10U;
+/// The engine must hear from a working peer between two of its checks of the quorum.
+constexpr std::uint64_t max_unreported_ms = 5;
 
 }  // namespace
 
@@ -117,7 +119,7 @@ bool AppendSender::is_current(const Stream& stream) const {
 
 /// The engine also makes requests for new batches and acknowledgements. Those need no heartbeat.
 bool AppendSender::needs_heartbeat(const Stream& stream) const {
-  return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + election_ms_ / 30);
+  return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + quiet_ms());
 }
 
 [[gnu::always_inline]] inline int AppendSender::send_due(Stream& stream, bool flushes_commit_index) {
@@ -296,14 +298,17 @@ bool AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
     return true;
   }
 
-  stream->acknowledged = std::max(stream->acknowledged, reply.last_index);
+  if (reply.last_index <= stream->acknowledged) return true;
+  stream->acknowledged = reply.last_index;
 
-  // Once the whole log is committed, a further acknowledgement changes little. The peer's next reply repeats it.
+  // Once the whole log is committed, a further acknowledgement changes little. The peer repeats it when it gets the
+  // commit index.
   const consensus::Status& status = context_.engine.status();
   const bool is_late = reply.last_index == status.last_index && status.commit_index == status.last_index;
   if (is_late && status.transferring_to == 0 && context_.state.now_ms() < stream->reply_due_ms) return false;
 
-  if (reply.last_index > stream->start) stream->reply_due_ms = context_.state.now_ms() + election_ms_ / 30;
+  if (reply.last_index > stream->start)
+    stream->reply_due_ms = context_.state.now_ms() + std::min(max_unreported_ms, quiet_ms());
   return true;
 }
 

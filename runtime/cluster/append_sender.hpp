@@ -4,7 +4,7 @@
 /// AppendSender sends the leader's log to each peer as a *stream*: consecutive append requests on one connection in one
 /// term. TCP delivers a stream completely and in order, so no batch in it is sent twice.
 ///
-/// The engine's append requests carry no entries. They tell this class where a stream starts, what the commit index is
+/// The engine's append requests carry no entries. They tell this class where a stream starts,
 /// and when a heartbeat is due. A stream sends batches once the peer's log is known to match at its start. It then
 /// runs ahead of the acknowledgements by up to one window, which a follower queues until it has stored it. A rejection
 /// ends the stream, and the engine's next request starts another.
@@ -126,6 +126,8 @@ class AppendSender final : private BatchSource {
   [[nodiscard]] consensus::Index match_index_of(consensus::NodeId peer) const;
   [[nodiscard]] bool is_current(const Stream& stream) const;
   int send_due(Stream& stream, bool flushes_commit_index);
+  /// Returns the time after a request during which a peer needs no heartbeat.
+  [[nodiscard]] std::uint64_t quiet_ms() const { return election_ms_ / 30; }
   [[nodiscard]] bool needs_heartbeat(const Stream& stream) const;
   [[nodiscard]] consensus::Index sendable_end(const Stream& stream, consensus::Index match_index) const;
   std::uint64_t send_request(Stream& stream, consensus::Index end);

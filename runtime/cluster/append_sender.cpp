@@ -305,7 +305,8 @@ bool AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
   // commit index.
   const consensus::Status& status = context_.engine.status();
   const bool is_late = reply.last_index == status.last_index && status.commit_index == status.last_index;
-  if (is_late && status.transferring_to == 0 && context_.state.now_ms() < stream->reply_due_ms) return false;
+  const bool will_be_repeated = is_late && stream->sent_commit_index < reply.last_index;
+  if (will_be_repeated && status.transferring_to == 0 && context_.state.now_ms() < stream->reply_due_ms) return false;
 
   if (reply.last_index > stream->start)
     stream->reply_due_ms = context_.state.now_ms() + std::min(max_unreported_ms, quiet_ms());

@@ -31,6 +31,7 @@ class ScriptedEngine final : public Engine {
     return {};
   }
   Result<void> receive(std::uint64_t, Message message, Update& update) override {
+    if (std::holds_alternative<AppendReply>(message.body)) ++replies;
     if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
       received.push_back(request->entries.size());
       status_.commit_index = std::max(status_.commit_index, request->commit_index);
@@ -89,6 +90,7 @@ class ScriptedEngine final : public Engine {
   std::vector<std::size_t> received;  ///< Number of entries in each AppendRequest received.
   std::vector<Ticket> persisted_tickets;
   std::vector<NodeId> transfer_targets;
+  int replies = 0;
   int hints = 0;
   std::map<Index, Entry> log;  ///< The entries that the replicator can send.
   std::optional<PeerProgress> peer_progress;
@@ -422,6 +424,77 @@ TEST_CASE_FIXTURE(Fixture, "a heartbeat to one peer does not cancel the broadcas
   engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
   time_out(10);
   CHECK(engine.hints == 1);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a leader sends the commit index by itself at most once in 10 ms") {
+  send_until_durable(0, 2, 0);
+  engine.status_.role = Role::leader;
+  engine.membership_ = {{1, "n", MemberRole::voter}};
+  engine.status_.commit_index = 1;
+  REQUIRE(wait([&] { return engine.hints == 1; }));
+
+  engine.status_.commit_index = 2;
+  poll_times(90);
+  CHECK(engine.hints == 1);
+  poll_times(20);
+  CHECK(engine.hints == 2);
+}
+
+TEST_CASE_FIXTURE(Fixture,
+                  "the engine is spared only an acknowledgement that it does not need now, and will get again") {
+  const auto reaches_engine = [&](Index last) {
+    const int before = engine.replies;
+    leader_mesh->send({1, AppendReply{1, 0, last}}, leader);
+    poll_times(4);
+    return engine.replies != before;
+  };
+  const auto has_commit_index = [&] {
+    return !leader.inbox.empty() && std::get<AppendRequest>(leader.inbox.back().body).commit_index == 3;
+  };
+  fabric.set_delay_us(1);
+  send_until_durable(0, 3, 0);
+  lead(1, 3);
+  engine.membership_ = {{1, "n", MemberRole::voter}};
+  REQUIRE(reaches_engine(2));
+
+  SUBCASE("the log is committed") {
+    engine.status_.commit_index = 3;
+    CHECK_FALSE(reaches_engine(3));
+  }
+  SUBCASE("the peer already has the commit index") {
+    engine.status_.commit_index = 3;
+    REQUIRE(wait(has_commit_index));
+  }
+  SUBCASE("a transfer waits for the peer") {
+    engine.status_.commit_index = 3;
+    engine.status_.transferring_to = 2;
+  }
+  SUBCASE("the engine has not heard from the peer for 5 ms") {
+    poll_times(50);
+    engine.status_.commit_index = 3;
+  }
+  CHECK(reaches_engine(3));
+}
+
+TEST_CASE_FIXTURE(Fixture, "a MARK is delayed only if another voter can repair the tail") {
+  const auto marks_after_3_ms = [&](Index batch, MemberRole peer_role) {
+    engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", peer_role}};
+    poll_times(20);
+    const std::uint64_t before = writer->counters().marks;
+    send_until_durable(batch - 1, batch, 0);
+    poll_times(30);
+    return writer->counters().marks - before;
+  };
+  CHECK(marks_after_3_ms(1, MemberRole::learner) == 1);
+  CHECK(marks_after_3_ms(2, MemberRole::voter) == 0);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a changed membership is published at once") {
+  for (const MemberRole role : {MemberRole::learner, MemberRole::voter}) {
+    engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", role}};
+    poll_times(20);
+    CHECK(replicator->members().at(1).member.role == role);
+  }
 }
 
 TEST_CASE_FIXTURE(Fixture, "a batch that breaks the hash chain stops the node") {

@@ -19,7 +19,7 @@ from programs import poison as program
 from support import fails, for_loopback, reload, serve, write_certificate
 
 other_host = ("192.0.2.1", 0)
-monitoring_paths = ("/metrics", "/livez", "/readyz")
+monitoring_paths = ("/metrics", "/livez", "/readyz", "/quorumz")
 
 
 def status(port, request, tls=None, source=None, **headers):

@@ -36,6 +36,7 @@ def wait_replaced(cluster, leader, reason):
     wait_status(cluster, "NOT READY: " + reason, 0)
     assert not cluster.status(leader)["accepts_requests"]
     cluster.nodes[leader].get("/readyz", 503)
+    cluster.nodes[leader].get("/quorumz", 503)
 
 
 @pytest.fixture

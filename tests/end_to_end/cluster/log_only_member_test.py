@@ -2,6 +2,7 @@
 """A member stops executing when its state diverges (it is "fenced") or when a message keeps crashing it (it "halts").
 In both cases it must still count towards the quorum, and must converge after `recover unfence`."""
 
+import http.client
 import os
 import shutil
 
@@ -21,6 +22,14 @@ def kill_leader(cluster):
     cluster.kill(killed)
     assert cluster.leader() == 1 - killed
     return killed
+
+
+def counts_toward_quorum(node):
+    try:
+        return node.get("/quorumz") == "ok\n"
+    except http.client.HTTPException as error:
+        assert "returned 503" in str(error)
+        return False
 
 
 def unfence(cluster):
@@ -65,6 +74,7 @@ def test_fenced_member_votes(new_cluster):
     assert cluster.nodes[faulty].metrics()["lockstep_cluster_fenced"] == 1
     assert cluster.status(faulty)["applied_batch"] == cluster.nodes[faulty].status()["fenced"]["at_batch"] > 0
     assert "the node is fenced" in cluster.nodes[faulty].get("/readyz", 503)
+    cluster.wait("all members count toward the quorum", lambda: all(map(counts_toward_quorum, cluster.nodes)))
     cluster.wait(
         "the leader reports the divergence",
         lambda: cluster.nodes[cluster.leader()].metrics().get('lockstep_cluster_peer_diverged{node="3"}') == 1,
@@ -101,6 +111,8 @@ def test_halted_member_votes(new_cluster):
     killed = kill_leader(cluster)
     assert poison_add(cluster, 1, 40) == 80 + crash_value
     assert poison_total(node) <= 40  # The state before the crashing message.
+    assert "the node is halted" in node.get("/readyz", 503)
+    cluster.wait("node 3 counts toward the quorum", lambda: counts_toward_quorum(node))
     invocation = node.status()["halted"]["invocation"]
     fails(
         2, ["has executed it"], lockstep, "recover", "skip", invocation, "--admin", cluster.admin(faulty), "--confirm"
@@ -108,3 +120,14 @@ def test_halted_member_votes(new_cluster):
     assert unfence(cluster)["crashed_invocation"] == invocation
     cluster.start(killed)
     check_convergence(cluster, 80 + crash_value)
+
+
+def test_fenced_member_without_a_leader_counts_toward_no_quorum(new_cluster):
+    cluster = start_cluster(new_cluster, {}, {"POISON_HOST_DIFFERS": "1"})
+    poison_add(cluster, host_value, 40)
+    node = cluster.nodes[faulty]
+    cluster.wait("node 3 is fenced, and counts", lambda: "fenced" in node.try_status() and counts_toward_quorum(node))
+
+    cluster.kill(0)
+    cluster.kill(1)
+    cluster.wait("node 3 no longer counts", lambda: not counts_toward_quorum(node))

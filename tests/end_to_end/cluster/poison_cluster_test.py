@@ -159,6 +159,7 @@ def admin_port_reports_the_repair(node, admin):
     assert status["cluster"]["repairing"]["gaps"] == metrics["lockstep_repairing"] == 1, (status, metrics)
     assert metrics["lockstep_ready"] == 0
     assert "repairing its journal" in node.get("/readyz", 503)
+    assert "repairing its journal" in node.get("/quorumz", 503)
     assert "being repaired" in json.loads(node.post("/snapshot"))["failure"]
     reload(node)
     node.addresses = None

@@ -348,3 +348,4 @@ def test_replay_reports_its_progress(data):
         node.addresses = {"admin": admin}
         node.wait("the status shows it", lambda: node.try_status().get("replaying", {}).get("last_seq"))
         assert "replaying" in node.get("/readyz", 503) and node.get("/livez") == "ok\n"
+        assert "replaying" in node.get("/quorumz", 503)

@@ -40,6 +40,7 @@ WORKLOADS = {
     "leader": (None, "served_cluster leader 1024 bank", "a leader that serves the bank, with 1,024 in flight"),
     "follower": (None, "served_cluster follower 1024 bank", "its follower"),
     "leader-lone": (None, "served_cluster leader 1 bank", "a leader with one request in flight"),
+    "follower-lone": (None, "served_cluster follower 1 bank", "its follower"),
     "sequencer": (
         None,
         "served_cluster sequencer 1024 bank",

@@ -303,6 +303,8 @@ class Site {
     for (const auto& [name, count] : std::exchange(users_->totals, {})) totals[name] += count;
   }
 
+  [[nodiscard]] std::int64_t replaced_learners() const { return replaced_learners_; }
+
   void check_outages() {
     constexpr std::size_t max_skips = 4;  // A jump of the clocks can end a ban early.
     MemoryDisk disk = linked_.leader_disk(group_);
@@ -540,10 +542,35 @@ TEST_CASE("a standalone node catches up with a clock jump") {
 }
 
 TEST_CASE("a learner that outlives a loss is replaced") {
-  constexpr std::uint64_t seed = 2795;
-  Totals totals;
-  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
-  CHECK(totals["replaced_learners"] != 0);
+  const Features has = Features().set(late_syncs);
+  LinkedGroups linked(1, 0ms, 0, setup_of(has, 1));
+  SimulatedMembers& members = linked.groups[0];
+  Site site(linked, 0, has);
+  site.stop_faults();
+  linked.before_step = [&] { site.step(); };
+  REQUIRE(linked.run_until([&] { return linked.replies[0] > 50; }));
+
+  const std::uint32_t learner = members.join();
+  cluster::MembershipChanger& changer = *members.at(members.leader().value()).node().membership_changer();
+  REQUIRE(changer.post({.node = learner + 1, .address = SimulatedMembers::address(learner)}));
+
+  // Only the voters lose their power. Some cuts take a batch that the learner has executed.
+  const auto may_cut_power = [&] {
+    const auto status = members.is_up(learner) ? members.status(learner) : std::nullopt;
+    const auto leader = members.leader();
+    const bool is_current = status && leader && status->applied_index == members.status(*leader)->commit_index;
+    return is_current && members.tolerates_power_cut(learner);
+  };
+  members.oracle().allow_reported_loss();
+  for (int cuts = 0; cuts != 100 && site.replaced_learners() == 0; ++cuts) {
+    REQUIRE_MESSAGE(linked.run_until(may_cut_power), linked.violation());
+    for (std::uint32_t voter = 0; voter != learner; ++voter) members.kill(voter, Crash::power_cut);
+    linked.run_for(1s);
+  }
+  CHECK(site.replaced_learners() != 0);
+
+  linked.drain();
+  CHECK(linked.violation() == "");
 }
 
 TEST_CASE("an erased member does not send an old reply to a new connection") {

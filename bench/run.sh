@@ -61,8 +61,15 @@ stop() {
 trap 'stop 1' HUP
 trap 'stop 2' INT
 trap 'stop 15' TERM
+
+# keep_last_failure: restores the files of the last failed run if this one has written none, as after a usage error.
 fresh=
-trap '[[ ! -d $fresh ]] || rmdir --ignore-fail-on-non-empty "$fresh"' EXIT
+keep_last_failure() {
+  [[ ! -d $fresh ]] || rmdir --ignore-fail-on-non-empty "$fresh"
+  [[ -n $fresh && -d $fresh.earlier ]] || return 0
+  if [[ -d $fresh ]]; then rm -rf "$fresh.earlier"; else mv "$fresh.earlier" "$fresh"; fi
+}
+trap keep_last_failure EXIT
 
 names=()
 while [[ $# -gt 0 ]]; do
@@ -94,12 +101,13 @@ for name in "${names[@]}"; do
   supervised ninja -C build/bench "${targets[@]}" >&2
   printf '\n==> %s\n' "$name" >&2
   fresh=$results.new
-  rm -rf "$fresh"
+  rm -rf "$fresh.earlier"
+  [[ ! -d $fresh ]] || mv "$fresh" "$fresh.earlier"
   supervised "${run[@]}" --out "$fresh" "$@"
   # --help writes no results.
-  [[ -n $(ls "$fresh" 2>/dev/null) ]] || continue
+  [[ -n $(ls "$fresh" 2>/dev/null) ]] || { keep_last_failure; continue; }
   [[ ! -e $fresh/figures.csv ]] || python3 -B bench/support/report.py "$fresh"
-  rm -rf "$results"
+  rm -rf "$results" "$fresh.earlier"
   mv "$fresh" "$results"
   printf 'results are in %s\n' "$results"
   [[ ! -e $results/report.html ]] || printf 'open %s\n' "$results/report.html"

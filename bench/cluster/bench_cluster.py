@@ -139,7 +139,7 @@ def measure(cluster, page, options, verdicts):
     steps.measure_network(cluster, page, options.seconds / 10)
 
     steps.start_members(cluster)
-    writes = "Deposits, withdrawals and transfers over 100,000 accounts."
+    writes = f"Deposits, withdrawals and transfers over 100,000 accounts, with durability {cluster.durability()}."
     peak_rate = steps.climb_ladder(cluster, page, options, "Writes", writes)
     reads = "Queries for a balance, which the leader answers."
     steps.climb_ladder(cluster, page, options, "Reads", reads, "--workload", "balances")

@@ -143,6 +143,9 @@ class BankCluster:
         row = max(self.wait("a leader is elected", leaders), key=lambda row: row["term"])
         return self.members[row["node"] - 1], row["last_batch"]
 
+    def durability(self):
+        return json.loads(self.admin("status", "--json").output)["durability"]
+
     def request_checkpoint(self):
         """Asks the leader for a snapshot, which starts with a checkpoint."""
         leader, _ = self.leader()

@@ -113,13 +113,13 @@ def climb_ladder(cluster, page, options, title, description, *workload):
     no_latencies = [""] * len(PERCENTILES)
     for step, rate in enumerate(rates, 1):
         if rate > peak_rate:
-            rows.append((f"{rate:,}", "", *no_latencies, "skipped: above the peak"))
+            rows.append((float(rate), "", *no_latencies, "skipped: above the peak"))
             continue
 
         progress(f"{title.lower()}: {rate:,}/s, step {step} of {len(rates)}")
         figures = load(rate)
         latencies_us = [figures["latency_ns"][name] / 1000 for name in PERCENTILES]
-        rows.append((f"{rate:,}", reply_rate(figures), *latencies_us, remarks(figures)))
+        rows.append((float(rate), reply_rate(figures), *latencies_us, remarks(figures)))
 
         hgrm = cluster.client.call("read", "latency.hgrm")
         curves[f"{rate}/s"] = load_sample(figures, hgrm, hgrm_units_per_us=1000).distribution
@@ -151,9 +151,9 @@ def plot_timeline(page, timeline):
     lines = {"in each 100 ms": rates[:-1]}  # The last interval is incomplete.
     page.lines("failover rate", "Failover: rate", "seconds", "replies per second", lines, axes="")
 
-    answered = {start_s: row for start_s, row in rows.items() if int(row["replies"])}
+    # An interval without replies has no latency, which interrupts the line.
     lines = {
-        name: [(start_s, int(row[f"{name}_latency_ns"]) / 1000) for start_s, row in answered.items()]
+        name: [(start_s, float(row[f"{name}_latency_ns"] or "nan") / 1000) for start_s, row in rows.items()]
         for name in ("mean", "max")
     }
     page.lines("failover latency", "Failover: latency", "seconds", "microseconds", lines, "set logscale y\n")
@@ -181,7 +181,7 @@ def kill_leader(cluster, page, rate, seconds):
     text = "The leader gets SIGKILL under load. The outage is the longest time without a reply."
     header = "Killed leader", "New leader", "Deposits/s", "Outage ms", "Slowest request ms"
     times_ms = figures["longest_silence_ns"] / 1e6, figures["latency_ns"]["max"] / 1e6
-    page.section("Failover", text, header, [(killed.name, successor.name, f"{rate:,}", *times_ms)])
+    page.section("Failover", text, header, [(killed.name, successor.name, float(rate), *times_ms)])
     plot_timeline(page, cluster.client.call("read", "timeline.csv"))
     return judge_deposits(figures, gains)
 

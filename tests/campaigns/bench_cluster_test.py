@@ -113,7 +113,9 @@ def test_a_run_writes_its_report_and_leaves_nothing(hosts):
     for table in "writes", "reads":
         assert float(column(table, "p50 µs")[0]) > 0
         assert column(table, "Remarks")[1] == "skipped: above the peak"
-    assert Path("out/report.html").read_text().count("<img") == 6
+    assert float(column("failover", "Deposits/s")[0]) > 0
+    report = Path("out/report.html").read_text()
+    assert report.count("<img") == 6 and "with durability fsync" in report
     assert not hosts.leftovers()
 
 

@@ -144,11 +144,10 @@ class SettledTooEarly final : public ForwardingEngine {
   void adjust(Status& status) override { status.settled = status.role == Role::leader; }
 };
 
-class SendsNoCommitIndex final : public ForwardingEngine {
+class IgnoresLeadersCommitIndex final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
-  void after(std::uint64_t /*now_ms*/, Update& update) override {
-    for (Message& message : update.messages)
-      if (auto* const request = std::get_if<AppendRequest>(&message.body)) request->commit_index = 0;
+  void before_receive(Message& message) override {
+    if (auto* const request = std::get_if<AppendRequest>(&message.body)) request->commit_index = 0;
   }
 };
 
@@ -175,7 +174,7 @@ std::span<const EngineMutant> engine_mutants() {
       {"commits old-term entries by counting replicas", wrap<CommitsOldTermsByCounting>},
       {"commits all of its log or nothing", wrap<CommitsAllOrNothing>},
       {"serves before applying its no-op entry", wrap<SettledTooEarly>},
-      {"never sends the commit index", wrap<SendsNoCommitIndex>},
+      {"ignores the leader's commit index", wrap<IgnoresLeadersCommitIndex>},
   };
   return all;
 }

@@ -102,7 +102,7 @@ std::vector<Mutant> mutants() {
       mutant_in_engine("commits on receipt as a follower", two_journals),
       mutant_in_engine("commits unmatched entries", two_journals),
       mutant_in_engine("serves before applying its no-op entry", two_journals),
-      mutant_in_engine("never sends the commit index", {invariant::convergence}),
+      mutant_in_engine("ignores the leader's commit index", {invariant::convergence}),
       without_rule("treats replaced in-flight writes as durable", &RaftRules::clamp_in_flight, two_journals,
                    directed<truncation_while_writes_are_in_flight>),
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic},

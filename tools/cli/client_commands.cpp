@@ -4,12 +4,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
 #include <memory>
 #include <optional>
 #include <string>
+#include <system_error>
 #include <vector>
 
 #include "base/error.hpp"
@@ -365,10 +367,14 @@ class ProgramWorkload final : public Workload {
 Result<void> write_if_requested(const std::string& path, const std::string& text) {
   if (path.empty()) return {};
 
+  const auto failure = [&] {
+    const std::string reason = std::generic_category().message(errno);
+    return fail(ErrorCode::io, fmt::format("cannot write {}: {}", path, reason));
+  };
   std::FILE* file = std::fopen(path.c_str(), "we");
-  if (file == nullptr) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
+  if (file == nullptr) return failure();
   const bool written = std::fwrite(text.data(), 1, text.size(), file) == text.size();
-  if (std::fclose(file) != 0 || !written) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
+  if (std::fclose(file) != 0 || !written) return failure();
   return {};
 }
 
@@ -376,6 +382,11 @@ ExitCode bench_command(const BenchOptions& options) {
   const auto at = options.client.resolve(default_timeout_ms(20'000));
   if (!at) return report(at.error());
   if (const auto named = ProgramWorkload(options).check_name(); !named) return report(named.error());
+
+  // A wrong path must not cost the results of a long run.
+  for (const std::string& path : {options.hgrm_file, options.timeline_file})
+    if (const auto created = write_if_requested(path, ""); !created) return report(created.error());
+
   LoadOptions load = options.load;
   load.security = at->security;
   load.others = at->others;

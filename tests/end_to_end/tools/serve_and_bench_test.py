@@ -50,6 +50,11 @@ def test_bench_writes_the_latency_distribution():
         bench = bank, "bench", "--connect", node.addresses["listen"], "--count", "1"
         for path in "missing/latency.hgrm", "/dev/full":
             fails(7, [f"cannot write {path}"], *bench, "--hgrm", path)
+
+        served = node.metrics()["lockstep_requests_total"]
+        fails(7, ["cannot write missing/timeline.csv: No such file"], *bench, "--timeline", "missing/timeline.csv")
+        assert node.metrics()["lockstep_requests_total"] == served
+
     heading, *rows = (line.split() for line in Path("latency.hgrm").read_text().splitlines() if line[:1] not in "#")
     assert heading[:3] == ["Value", "Percentile", "TotalCount"]
     values, percentiles, counts = ([float(row[column]) for row in rows] for column in range(3))

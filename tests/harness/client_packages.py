@@ -29,7 +29,7 @@ class TypeScriptPackage:
     def write_document(self, program):
         """Saves the program's OpenAPI document and returns its path."""
         path = f"{self.path}/test/{os.path.basename(program)}.json"
-        Path(path).write_text(run(program, "manifest", "--openapi"))
+        Path(path).write_text(run(program, "openapi"))  # Version 0.5 knows only this name.
         return path
 
     def compile(self, name, *programs):

@@ -164,7 +164,8 @@ def expire_tokens(scenario):
             expires_at = time.time() + short_lifetime_s
 
     def rejections():
-        return sum(count_rejections(node, "token_expired") for node in scenario.cluster.nodes)
+        reasons = "token_expired", "token has expired"  # The second is the label of version 0.5.
+        return sum(count_rejections(node, reason) for node in scenario.cluster.nodes for reason in reasons)
 
     scenario.wait_for_progress(renew)
     time.sleep(max(expires_at - time.time(), 0))

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk journal format, version 2. docs/reference/journal-format.md describes the whole data directory.
+/// On-disk journal format, version 2. docs/internals/journal-format.md describes the whole data directory.
 ///
 /// A segment is a preallocated, zero-filled file that holds a header, data blocks and a final summary block (SEAL). A
 /// block is a whole number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.

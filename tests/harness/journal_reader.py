@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An independent journal reader, written only from docs/reference/journal-format.md. Tests compare it with the C++ tools to
+"""An independent journal reader, written only from docs/internals/journal-format.md. Tests compare it with the C++ tools to
 keep that document accurate."""
 
 import collections

@@ -32,7 +32,7 @@ protocols_lib = static_library('lockstep_protocols', http_sources, dependencies:
 protocols_dep = declare_dependency(link_with: protocols_lib, dependencies: runtime_dep)
 
 protocols_tests = files(
-  '../runtime/executor/idempotency_keys_test.cpp',
+  '../runtime/executor/sessions/idempotency_keys_test.cpp',
   'http/http_codec_test.cpp',
   'http/session_test.cpp',
   'json/message_json_test.cpp',

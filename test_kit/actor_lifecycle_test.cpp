@@ -8,7 +8,7 @@
 
 #include "lockstep/test_kit.hpp"
 #include "lockstep/vector.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::actor_lifecycle_test {

@@ -10,7 +10,7 @@
 #include <string>
 
 #include "lockstep/test_kit.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::backpressure_test {

@@ -9,7 +9,7 @@
 #include "journal/testing/golden.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::group_link_test {

@@ -3,11 +3,11 @@
 
 #include <algorithm>
 
-#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/snapshot_capture.hpp"
-#include "runtime/executor/snapshot_load.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/messages/actor_messages.hpp"
+#include "runtime/executor/snapshots/snapshot_capture.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 #include "runtime/queries/query_server.hpp"
 
 namespace lockstep {

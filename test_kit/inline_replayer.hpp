@@ -17,8 +17,8 @@
 #include "runtime/core/next_due.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/reply_store.hpp"
-#include "runtime/executor/shard_tables.hpp"
+#include "runtime/executor/sessions/reply_store.hpp"
+#include "runtime/executor/snapshots/shard_tables.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {

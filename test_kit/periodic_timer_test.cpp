@@ -5,8 +5,8 @@
 #include <stdexcept>
 
 #include "lockstep/test_kit.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/trap_reporter.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"

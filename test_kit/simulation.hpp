@@ -25,8 +25,8 @@
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/observers.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_kit/journal_recorder.hpp"
 #include "test_kit/memory_journal.hpp"
 

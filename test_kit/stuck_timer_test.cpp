@@ -5,7 +5,7 @@
 
 #include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
-#include "runtime/executor/stuck_handlers.hpp"
+#include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"

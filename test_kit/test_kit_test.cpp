@@ -8,7 +8,7 @@
 
 #include "lockstep/map.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::test_kit_test {

@@ -14,7 +14,7 @@
 #include "base/temporary_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_kit/simulation.hpp"
 #include "test_messages_generated.h"
 

@@ -137,7 +137,7 @@ def dependents_of(header, edges):
 def test_the_parts_of_the_executor_are_private():
     """A change to a part recompiles the unit of each file that depends on it."""
     edges = list(includes())
-    assert 0 < len(dependents_of("runtime/executor/compactor.hpp", edges)) <= 20
+    assert 0 < len(dependents_of("runtime/executor/maintenance/compactor.hpp", edges)) <= 20
 
     outside = (
         "base/pch/",

@@ -21,7 +21,7 @@
 #include "lockstep/group_link.hpp"
 #include "replay/core/replay.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/queries/query_server.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"

@@ -107,9 +107,10 @@ static_assert(offsetof(SnapshotHeader, key_bytes) == 2272 && offsetof(SnapshotHe
 /// a string key, one byte with the key's length, and then its text. The keys count as one entry, which is their
 /// XXH3-128.
 struct SnapshotShard {
-  Digest effects;                   ///< Running hash of the outputs of the shard's actors.
-  std::uint64_t arenas = 0;         ///< Number of images. The first holds the shard's tables.
-  std::uint64_t tables_digest = 0;  ///< The tables' part of the state hash (runtime/executor/shard_tables.hpp).
+  Digest effects;            ///< Running hash of the outputs of the shard's actors.
+  std::uint64_t arenas = 0;  ///< Number of images. The first holds the shard's tables.
+  std::uint64_t tables_digest =
+      0;  ///< The tables' part of the state hash (runtime/executor/snapshots/shard_tables.hpp).
 };
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 

@@ -17,7 +17,8 @@ namespace lockstep {
 
 class ImageIndexer {
  public:
-  // The places of these parts in an actor's image. runtime/executor/stored_actors.cpp compares them with the structs.
+  // The places of these parts in an actor's image. runtime/executor/snapshots/stored_actors.cpp compares them with the
+  // structs.
   static constexpr std::size_t actor_header_at = 96;
   static constexpr std::size_t key_offset_at = actor_header_at + 4;
   static constexpr std::size_t timer_slots_at = actor_header_at + 48;

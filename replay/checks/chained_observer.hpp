@@ -3,8 +3,8 @@
 
 #include <vector>
 
+#include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

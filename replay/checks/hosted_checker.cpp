@@ -8,7 +8,7 @@
 #include <cstring>
 
 #include "journal/format/format.hpp"
-#include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/handlers/handler_environment.hpp"
 
 namespace lockstep {
 namespace {

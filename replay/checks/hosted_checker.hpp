@@ -17,7 +17,7 @@
 
 #include "replay/checks/chained_observer.hpp"
 #include "replay/checks/twin_objects.hpp"
-#include "runtime/executor/aside_saver.hpp"
+#include "runtime/executor/hosted/aside_saver.hpp"
 
 namespace lockstep {
 

@@ -14,10 +14,10 @@
 #include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/actor_metrics.hpp"
-#include "runtime/executor/observers.hpp"
-#include "runtime/executor/participants.hpp"
-#include "runtime/executor/stuck_handlers.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
+#include "runtime/executor/handlers/participants.hpp"
+#include "runtime/executor/indexes/stuck_handlers.hpp"
 
 namespace lockstep {
 namespace {

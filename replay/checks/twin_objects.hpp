@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "runtime/executor/aside_saver.hpp"
+#include "runtime/executor/hosted/aside_saver.hpp"
 
 namespace lockstep {
 

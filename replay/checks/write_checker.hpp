@@ -25,8 +25,8 @@
 
 #include "lockstep/detail/arena.hpp"
 #include "replay/debugger/store_watch.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "lockstep/address.hpp"
-#include "runtime/executor/stored_actors.hpp"
+#include "runtime/executor/snapshots/stored_actors.hpp"
 
 namespace lockstep {
 

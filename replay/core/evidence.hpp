@@ -2,7 +2,7 @@
 #pragma once
 
 /// The validated contents of an evidence file, which records what the recent handlers of one node wrote and sent. See
-/// runtime/executor/evidence_recorder.hpp for the format. Immutable and thread-safe.
+/// runtime/executor/diagnostics/evidence_recorder.hpp for the format. Immutable and thread-safe.
 
 #include <array>
 #include <functional>
@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 
 namespace lockstep {
 

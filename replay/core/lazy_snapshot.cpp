@@ -6,7 +6,7 @@
 
 #include "lockstep/detail/saved_errno.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/snapshot_load.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 
 namespace lockstep {
 

@@ -16,9 +16,9 @@
 
 #include "replay/core/snapshot_check.hpp"
 #include "runtime/execution/execution.hpp"
-#include "runtime/executor/actor_loader.hpp"
 #include "runtime/executor/shard.hpp"
-#include "runtime/executor/stored_actors.hpp"
+#include "runtime/executor/snapshots/actor_loader.hpp"
+#include "runtime/executor/snapshots/stored_actors.hpp"
 
 namespace lockstep {
 

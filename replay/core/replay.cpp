@@ -11,8 +11,8 @@
 
 #include "base/cpu.hpp"
 #include "runtime/core/runner.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
 namespace {

@@ -14,7 +14,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/execution/execution.hpp"
-#include "runtime/executor/snapshot_load.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 
 namespace lockstep {
 

@@ -12,7 +12,7 @@
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/manifest.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/shard_tables.hpp"
+#include "runtime/executor/snapshots/shard_tables.hpp"
 
 namespace lockstep {
 

@@ -19,7 +19,7 @@
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replica_pair.hpp"
 #include "replay/debugger/value_difference.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 
 namespace lockstep {
 

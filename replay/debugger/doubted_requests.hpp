@@ -12,7 +12,7 @@
 
 #include "replay/core/evidence.hpp"
 #include "replay/debugger/request_log.hpp"
-#include "runtime/executor/observers.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 
 namespace lockstep {
 

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/aside_saver.hpp"
+#include "runtime/executor/hosted/aside_saver.hpp"
 
 namespace lockstep {
 

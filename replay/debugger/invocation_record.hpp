@@ -13,7 +13,7 @@
 #include "lockstep/trap.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/crash/crash_marker.hpp"
-#include "runtime/executor/observers.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 
 namespace lockstep {
 

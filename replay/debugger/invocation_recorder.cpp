@@ -7,8 +7,8 @@
 
 #include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
 namespace {

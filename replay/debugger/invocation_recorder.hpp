@@ -15,8 +15,8 @@
 #include "replay/debugger/cpu_stopwatch.hpp"
 #include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/observers.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 
 namespace lockstep {
 

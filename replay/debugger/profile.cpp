@@ -8,8 +8,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/histogram.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 namespace {

@@ -8,7 +8,7 @@
 
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/observers.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 
 namespace lockstep {
 

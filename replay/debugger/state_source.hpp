@@ -19,7 +19,7 @@
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/executor/aside_saver.hpp"
+#include "runtime/executor/hosted/aside_saver.hpp"
 
 namespace lockstep {
 

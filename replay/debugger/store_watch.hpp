@@ -18,8 +18,8 @@
 
 #include "runtime/crash/backtrace.hpp"
 #include "runtime/crash/symbolizer.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/observers.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 
 namespace lockstep {
 namespace {

@@ -9,10 +9,10 @@
 
 #include "base/host_limits.hpp"
 #include "base/text.hpp"
-#include "runtime/executor/actor_messages.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/snapshot_load.hpp"
+#include "runtime/executor/messages/actor_messages.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 #include "runtime/queries/query_server.hpp"
 
 namespace lockstep {

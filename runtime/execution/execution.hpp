@@ -34,9 +34,9 @@
 #include "runtime/crash/request_bans.hpp"
 #include "runtime/executor/executor_handle.hpp"
 #include "runtime/executor/host_handle.hpp"
-#include "runtime/executor/rebuild_difference.hpp"
-#include "runtime/executor/reply_store.hpp"
-#include "runtime/executor/snapshot_capture.hpp"
+#include "runtime/executor/hosted/rebuild_difference.hpp"
+#include "runtime/executor/sessions/reply_store.hpp"
+#include "runtime/executor/snapshots/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -139,7 +139,8 @@ class Execution {
 
   /// Loads a verified snapshot into a new Execution. The object is unusable after an error.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
-  /// Like the overload above, but `load` calls a function of runtime/executor/snapshot_load.hpp for all_executors().
+  /// Like the overload above, but `load` calls a function of runtime/executor/snapshots/snapshot_load.hpp for
+  /// all_executors().
   [[nodiscard]] Result<void> restore(const SnapshotReader& snapshot, const std::function<Result<void>()>& load);
 
   /// Returns the shared state that coordinates snapshots, or null if snapshots are disabled.

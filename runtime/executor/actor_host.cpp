@@ -15,9 +15,9 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/compactor.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/executor/effect_router.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/maintenance/compactor.hpp"
 
 namespace lockstep {
 namespace {

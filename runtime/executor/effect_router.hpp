@@ -26,9 +26,9 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/core/release_gate.hpp"
-#include "runtime/executor/actor_messages.hpp"
-#include "runtime/executor/backlog.hpp"
-#include "runtime/executor/session_table.hpp"
+#include "runtime/executor/messages/actor_messages.hpp"
+#include "runtime/executor/messages/backlog.hpp"
+#include "runtime/executor/sessions/session_table.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/ring/byte_ring.hpp"
 

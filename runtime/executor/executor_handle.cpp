@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/executor_handle.hpp"
 
-#include "runtime/executor/compactor.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/maintenance/compactor.hpp"
 
 namespace lockstep {
 

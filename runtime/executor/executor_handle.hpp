@@ -7,7 +7,7 @@
 
 #include <cstdint>
 
-#include "runtime/executor/reply_store.hpp"
+#include "runtime/executor/sessions/reply_store.hpp"
 
 namespace lockstep {
 

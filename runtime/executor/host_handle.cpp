@@ -2,7 +2,7 @@
 #include "runtime/executor/host_handle.hpp"
 
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/compactor.hpp"
+#include "runtime/executor/maintenance/compactor.hpp"
 
 namespace lockstep {
 

@@ -17,7 +17,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/effects.hpp"
-#include "runtime/executor/compaction_receipt.hpp"
+#include "runtime/executor/maintenance/compaction_receipt.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {

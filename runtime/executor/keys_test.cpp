@@ -6,7 +6,7 @@
 
 #include "base/temporary_directory.hpp"
 #include "lockstep/test_kit.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"

@@ -13,7 +13,7 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
-#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"

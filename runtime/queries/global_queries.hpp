@@ -16,7 +16,7 @@
 #include "lockstep/query.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/placement.hpp"
-#include "runtime/executor/actor_reader.hpp"
+#include "runtime/executor/handlers/actor_reader.hpp"
 
 namespace lockstep {
 

@@ -12,7 +12,7 @@
 #include "base/text.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/aside_saver.hpp"
+#include "runtime/executor/hosted/aside_saver.hpp"
 
 namespace lockstep {
 namespace {

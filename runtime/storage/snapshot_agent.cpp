@@ -9,7 +9,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/storage/kept_objects.hpp"
 
 namespace lockstep {

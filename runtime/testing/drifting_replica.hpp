@@ -19,8 +19,8 @@
 
 #include "runtime/core/placement.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/snapshot_capture.hpp"
-#include "runtime/executor/snapshot_load.hpp"
+#include "runtime/executor/snapshots/snapshot_capture.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 #include "test_kit/memory_journal.hpp"
 
 namespace lockstep::testing {

@@ -11,7 +11,7 @@
 #include <string_view>
 #include <vector>
 
-#include "runtime/executor/session_table.hpp"
+#include "runtime/executor/sessions/session_table.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep::testing {

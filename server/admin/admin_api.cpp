@@ -22,7 +22,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "runtime/crash/crash_handler.hpp"
-#include "runtime/executor/stuck_handlers.hpp"
+#include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "server/admin/block_api.hpp"
 #include "server/admin/compact_api.hpp"
 #include "server/admin/metrics.hpp"

@@ -13,7 +13,7 @@
 #include "base/text.hpp"
 #include "replay/core/actor_names.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
 
 namespace lockstep {
 namespace {

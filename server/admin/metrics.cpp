@@ -12,9 +12,9 @@
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/handler_list.hpp"
-#include "runtime/executor/actor_metrics.hpp"
-#include "runtime/executor/metric_sums.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
+#include "runtime/executor/indexes/metric_sums.hpp"
 #include "server/admin/admin_api.hpp"
 
 namespace lockstep {

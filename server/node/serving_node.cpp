@@ -19,7 +19,7 @@
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"

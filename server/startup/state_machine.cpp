@@ -17,7 +17,7 @@
 #include "replay/core/replayer.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_handler.hpp"
-#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/storage/kept_objects.hpp"
 
 namespace lockstep {

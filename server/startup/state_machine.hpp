@@ -27,7 +27,7 @@
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/watchdog.hpp"
 #include "runtime/execution/execution.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"

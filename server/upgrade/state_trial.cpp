@@ -14,8 +14,8 @@
 #include "replay/checks/invariant_checker.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/crash/watchdog.hpp"
-#include "runtime/executor/observers.hpp"
-#include "runtime/executor/trap_reporter.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 
 namespace lockstep {

@@ -17,7 +17,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
-#include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/executor/participants.hpp"
+#include "runtime/executor/handlers/participants.hpp"
 
 namespace lockstep {
 namespace {

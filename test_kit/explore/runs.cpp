@@ -27,8 +27,8 @@
 #include "protocols/json/message_json.hpp"
 #include "replay/checks/chained_observer.hpp"
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/participants.hpp"
-#include "runtime/executor/stuck_handlers.hpp"
+#include "runtime/executor/handlers/participants.hpp"
+#include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "runtime/queries/query_server.hpp"
 
 namespace lockstep::explore {

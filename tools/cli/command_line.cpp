@@ -27,7 +27,7 @@
 #include "lockstep/wire.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
-#include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/handlers/handler_environment.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/memory_monitor.hpp"
 #include "server/host/resources.hpp"

@@ -21,7 +21,7 @@
 #include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/gdb_modules.hpp"
-#include "runtime/executor/observers.hpp"
+#include "runtime/executor/diagnostics/observers.hpp"
 
 namespace lockstep::gdb {
 namespace {

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/maintenance/scrubber.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+#include "runtime/executor/diagnostics/evidence_recorder.hpp"
+
+namespace lockstep {
+
+void Scrubber::start(bool exposes_corruption) {
+  if (exposes_corruption) sessions_.expose_corruption();
+  collapser_.emplace(host_);
+  next_step_ns_ = 0;
+}
+
+void Scrubber::step(std::int64_t now_ns) {
+  constexpr std::int64_t step_interval_ns = 10'000'000;
+  constexpr std::int64_t rest_ns = 1'000'000'000;
+  constexpr std::uint64_t step_bytes = 256U << 10U;
+  // Each step checks about step_bytes of memory. A smaller page is charged as this many bytes, because checking even a
+  // tiny arena costs a few cache misses.
+  constexpr std::uint64_t min_cost_bytes = 1024;
+  const bool is_first = next_step_ns_ == 0;
+  next_step_ns_ = now_ns + step_interval_ns;
+  host_.hosted().release_memory(now_ns);
+  const bool is_ranking = sessions_.publish_usage(now_ns);
+  if (collapser_ && collapser_->step()) {
+    if (is_first) next_step_ns_ = now_ns + rest_ns;  // The requests that have waited for the upgrade come first.
+    return;
+  }
+  for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
+    if (!find_next_page()) {
+      next_ = {};
+      corrupt_pages_.set(std::exchange(found_in_pass_, 0));
+      if (!is_ranking) next_step_ns_ = now_ns + rest_ns;
+      return;
+    }
+    ShardMemory& memory = shard_at(next_).memory;
+    memory.digest();
+    if (!memory.is_intact(next_.arena, next_.page)) report();
+    bytes += std::clamp(memory.image(next_.arena).size(), min_cost_bytes, page_bytes);
+  }
+}
+
+bool Scrubber::exists(const Place& place) const {
+  const ShardMemory& memory = shard_at(place).memory;
+  return place.arena < memory.arena_count() && place.page < page_count(memory.image(place.arena).size());
+}
+
+/// Advances next_ to the next page that exists. Returns false once all shards have been scanned.
+bool Scrubber::find_next_page() {
+  while (next_.shard < host_.owned().size()) {
+    if (exists(next_)) return true;
+    const bool is_last = next_.arena + 1 >= shard_at(next_).memory.arena_count();
+    next_ = is_last ? Place{next_.shard + 1} : Place{next_.shard, next_.arena + 1};
+  }
+  return false;
+}
+
+void Scrubber::report() {
+  constexpr std::uint64_t max_logged_pages = 10;
+  if (sessions_.exposes_corruption()) finding_ = next_;
+  if (++found_in_pass_ <= corrupt_pages_.value()) return;
+  corrupt_pages_.set(found_in_pass_);
+  if (found_in_pass_ > max_logged_pages) return;
+  const Address actor = shard_at(next_).memory.owner_of(next_.arena);
+  log(LogLevel::error, "executor",
+      "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
+      "`verify --checked` to find a faulty handler, and test the host's memory if there is none",
+      application_.actor(actor.type)->name, detail::PrintedKey(actor).view(), next_.page * page_bytes,
+      sessions_.corruption_remedy());
+}
+
+void Scrubber::before_checkpoint() {
+  const std::optional<Place> place = std::exchange(finding_, std::nullopt);
+  // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted. In that case
+  // do nothing: the next scan finds the page again.
+  if (!place || !exists(*place)) return;
+  ShardMemory& memory = shard_at(*place).memory;
+  memory.digest();
+  if (memory.is_intact(place->arena, place->page)) return;
+  if (host_.recorder() != nullptr) host_.recorder()->record_corrupt_page(memory.owner_of(place->arena), place->page);
+  memory.rehash(place->arena, place->page);
+}
+
+}  // namespace lockstep

@@ -47,6 +47,10 @@ runtime_sources = files(
   'perimeter/client_shares.cpp',
   'perimeter/codec.cpp',
   'perimeter/connection.cpp',
+  'perimeter/connection_closer.cpp',
+  'perimeter/connection_input.cpp',
+  'perimeter/conversion_queue.cpp',
+  'perimeter/input_scheduler.cpp',
   'perimeter/intake.cpp',
   'perimeter/keyed_requests.cpp',
   'perimeter/native_codec.cpp',
@@ -61,6 +65,11 @@ runtime_sources = files(
   'storage/checkpoint_agent.cpp',
 )
 runtime_cold_sources = files(
+  'authentication/authenticator.cpp',
+  'authentication/client_access.cpp',
+  'authentication/credentials_file.cpp',
+  'authentication/key_refresher.cpp',
+  'authentication/token_verifier.cpp',
   'cluster/divergence/divergence_monitor.cpp',
   'cluster/divergence/marker_files.cpp',
   'cluster/membership/force_reconfigure.cpp',
@@ -108,13 +117,11 @@ runtime_cold_sources = files(
   'io/tls/tls_credentials.cpp',
   'log/actor_log.cpp',
   'log/log_writer.cpp',
-  'perimeter/authenticator.cpp',
   'perimeter/conversion.cpp',
-  'perimeter/credentials_file.cpp',
   'perimeter/forwarder.cpp',
   'perimeter/forwarding_header.cpp',
-  'perimeter/key_refresher.cpp',
-  'perimeter/token_verifier.cpp',
+  'perimeter/perimeter_shutdown.cpp',
+  'perimeter/socket_handover.cpp',
   'storage/kept_objects.cpp',
   'storage/snapshot_agent.cpp',
   'storage/snapshot_schedule.cpp',
@@ -126,7 +133,7 @@ runtime_cold_sources = files(
   'upgrade/upgrade_group.cpp',
 )
 # This file is the last of its unit, so that no other file sees the macros of libjose.
-runtime_cold_sources += files(jose_dep.found() ? 'perimeter/signed_token.cpp' : 'perimeter/signed_token_unsupported.cpp')
+runtime_cold_sources += files(jose_dep.found() ? 'authentication/signed_token.cpp' : 'authentication/signed_token_unsupported.cpp')
 # These files run for every message. They are always compiled as one unit, so that the compiler can inline across them.
 execution_sources = files(
   'executor/actor_host.cpp',
@@ -225,14 +232,16 @@ runtime_executor_tests = files(
   'upgrade/memory_snapshot_test.cpp',
 )
 runtime_perimeter_tests = files(
+  'authentication/authenticator_test.cpp',
+  'authentication/key_refresher_test.cpp',
+  'authentication/signed_token_test.cpp',
+  'authentication/token_verifier_test.cpp',
   'io/ipc_channel_test.cpp',
   'io/ipc_network_test.cpp',
   'io/tls/tls_credentials_test.cpp',
   'io/tls/tls_network_test.cpp',
-  'perimeter/authenticator_test.cpp',
   'perimeter/client_shares_test.cpp',
   'perimeter/forwarder_test.cpp',
-  'perimeter/key_refresher_test.cpp',
   'perimeter/keyed_requests_test.cpp',
   'perimeter/native_codec_test.cpp',
   'perimeter/perimeter_session_test.cpp',
@@ -240,8 +249,6 @@ runtime_perimeter_tests = files(
   'perimeter/poll_budget_test.cpp',
   'perimeter/query_rounds_test.cpp',
   'perimeter/rate_limiter_test.cpp',
-  'perimeter/signed_token_test.cpp',
-  'perimeter/token_verifier_test.cpp',
 )
 threads_tests += files(
   'core/runner_test.cpp',

@@ -37,6 +37,7 @@ LAYERS = {
         "core",
         "sequencer",
         "crash",
+        "authentication",
         "perimeter",
         "executor",
         "queries",

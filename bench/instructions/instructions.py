@@ -68,7 +68,7 @@ SIMULATED = "simulated I/O"
 COMPONENTS = {
     SIMULATED: r"^(testing::|Memory(Disk|File)|SharedBytes|DiskFaults)",
     "replication": r"^cluster::|^consensus::|^raft_",
-    "perimeter": r"^(Perimeter|Intake|Outbox|Native\w+|ClientShares|Connection\w*|Application|io::)",
+    "perimeter": r"^(Perimeter|Intake|Outbox|Native\w+|ClientShares|Connection\w*|InputScheduler|BufferPool|UnreadBytes|Application|io::)",
     "sequencer and runner": r"^(Sequencer|Runner|BatchTimer|SessionDirectory)",
     "journal": r"Journal|Group|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
     "sessions": r"session_table|reply_store|Session|ReplyStore",

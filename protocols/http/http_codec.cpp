@@ -66,7 +66,7 @@ struct Exchange final : CodecState {
 
 /// Requires that the connection has received input.
 [[nodiscard]] inline Exchange& exchange_of(const Connection& connection) {
-  return static_cast<Exchange&>(*connection.state);
+  return static_cast<Exchange&>(*connection.state());
 }
 
 void Exchange::write_head(std::string& out, std::string_view status) const {
@@ -120,7 +120,7 @@ Checked<void> EventStream::open(Connection& connection, const Resource& resource
     if (!is_resuming) from = parameter.text;
   }
   Subscriptions::Request wanted{
-      .id = 1, .actor = resource.actor, .stream = resource.stream, .principal = connection.principal};
+      .id = 1, .actor = resource.actor, .stream = resource.stream, .principal = connection.identity.principal()};
   if (const auto position = StreamPosition::parse(from)) {
     wanted.start = StreamStart::position;
     wanted.position = *position;
@@ -253,7 +253,7 @@ Problem waited_too_long() {
 }
 
 bool is_running(const Connection& connection) {
-  return connection.state != nullptr && exchange_of(connection).stage == Stage::running;
+  return connection.state() != nullptr && exchange_of(connection).stage == Stage::running;
 }
 
 std::string_view text_of(Interruption why) {
@@ -296,7 +296,7 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       openapi_(openapi_document(context.application)) {}
 
 Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
-  if (connection.state == nullptr) connection.state = std::make_unique<Exchange>(bodies_.max_body_bytes());
+  if (connection.state() == nullptr) connection.set_state(std::make_unique<Exchange>(bodies_.max_body_bytes()));
   const Exchange& exchange = exchange_of(connection);
   const std::string_view input(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   for (std::size_t used = 0;;) {
@@ -338,7 +338,7 @@ Consumed HttpCodec::take_request(Connection& connection, std::string_view input,
   }
   if (const Checked<void> served = serve(connection, arrival_ns); !served) report(connection, served.error());
   if (std::exchange(exchange.awaits_token, false)) return {0, Then::wait_token};
-  if (connection.awaits_conversion()) return {0, Then::wait_conversion};
+  if (connection.conversions.has_unconverted_request()) return {0, Then::wait_conversion};
   return exchange.stage == Stage::encoded ? Consumed{0, Then::wait_capacity} : Consumed{*bytes};
 }
 
@@ -368,11 +368,8 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
 Checked<void> HttpCodec::accept_upgrade(Connection& connection) {
   Exchange& exchange = exchange_of(connection);
   const Request& request = exchange.request;
-  if (!authenticator_.uses_tls()) {
-    Checked<void> host = options_.browsers.check_host(request);
-    if (!host && !authenticator_.has_credentials()) return host;
-    connection.has_unknown_host = !host;
-  }
+  Checked<void> host = authenticator_.uses_tls() ? Checked<void>() : options_.browsers.check_host(request);
+  if (!host && !authenticator_.has_credentials()) return host;
   const bool is_direct = equals_ignoring_case(request[Header::upgrade], "lockstep");
   if (!is_direct && !WebSockets::is_available())
     return reject(
@@ -388,6 +385,7 @@ Checked<void> HttpCodec::accept_upgrade(Connection& connection) {
   if (!is_direct) headers = "Upgrade: websocket\r\n" + LOCKSTEP_TRY(WebSockets::accept(request));
   outbox_.open(connection) += "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n" + headers + "\r\n";
   exchange.stage = Stage::switching;
+  connection.session.note_http_upgrade(host.has_value());
   return {};
 }
 
@@ -395,11 +393,8 @@ Checked<void> HttpCodec::accept_upgrade(Connection& connection) {
 void HttpCodec::switch_protocol(Connection& connection) {
   std::unique_ptr<Framing> framing;
   if (equals_ignoring_case(exchange_of(connection).request[Header::upgrade], "websocket"))
-    framing = websockets_.open(connection.output);
-  connection.framing = framing.get();
-  connection.state = std::move(framing);
-  connection.codec = &native_;
-  connection.is_on_http_port = true;
+    framing = websockets_.open(outbox_.open(connection));
+  connection.set_protocol(native_, std::move(framing));
 }
 
 Checked<void> HttpCodec::check_rate(Connection& connection) {
@@ -428,7 +423,7 @@ bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std
 
 Checked<void> HttpCodec::look_up(Connection& connection, std::int64_t arrival_ns) {
   Exchange& exchange = exchange_of(connection);
-  InboundMessage message{.route = connection.route, .payload = {}, .principal = connection.principal};
+  InboundMessage message{.route = connection.route(), .payload = {}, .principal = connection.identity.principal()};
   message.address_to(exchange.lookup->actor);
   if (follows_encoding(exchange.lookup->problem)) {
     message.message_type = exchange.message_type;
@@ -445,7 +440,7 @@ Checked<void> HttpCodec::await_reply(Connection& connection, const InboundMessag
   if (admission != Admission::accepted) return std::unexpected(admission_problem(exchange.request, admission));
   exchange.stage = Stage::running;
   exchange.awaited = message.request;
-  ++connection.in_flight;
+  connection.requests.add();
   return {};
 }
 
@@ -476,7 +471,7 @@ Checked<Authentication> HttpCodec::authenticate(Connection& connection) {
   if (request.has(Header::authorization) && !equals_ignoring_case(value.substr(0, scheme.size()), scheme))
     return deny("the Authorization header must have the form 'Bearer TOKEN'");
   const std::string_view token = value.substr(std::min(value.size(), value.find_first_not_of(' ', scheme.size())));
-  if (const Authentication outcome = authenticator_.authenticate(connection, token);
+  if (const Authentication outcome = authenticator_.authenticate(connection.identity, token);
       outcome != Authentication::accepted) {
     if (outcome == Authentication::pending) return outcome;
     if (!token.empty() || outcome == Authentication::blocked)
@@ -487,7 +482,7 @@ Checked<Authentication> HttpCodec::authenticate(Connection& connection) {
   }
   // Only anonymous plaintext requests need the Host check against DNS rebinding. An attacking web page cannot present
   // credentials, and with TLS its host name would not match the node's certificate.
-  if (connection.principal == anonymous && !authenticator_.uses_tls())
+  if (connection.identity.principal() == anonymous && !authenticator_.uses_tls())
     LOCKSTEP_TRY(options_.browsers.check_host(request));
   return Authentication::accepted;
 }
@@ -502,7 +497,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   LOCKSTEP_TRY(read_switch(request, Header::redirect, "no"));
   if (exchange.stage == Stage::reading) {
     const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(connection, request, resource));
-    if (connection.awaits_conversion()) {
+    if (connection.conversions.has_unconverted_request()) {
       rates_.refund_message(connection);
       return {};
     }
@@ -510,10 +505,10 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
     request.body.assign(reinterpret_cast<const char*>(payload.data()), payload.size());
   }
   InboundMessage message{.message_type = exchange.message_type = resource.handler->message_type,
-                         .route = connection.route,
+                         .route = connection.route(),
                          .request = ++exchange.requests,
                          .payload = std::as_bytes(std::span(request.body)),
-                         .principal = connection.principal};
+                         .principal = connection.identity.principal()};
   message.address_to(resource.actor);
   if (!is_query && request.has(Header::idempotency_key)) {
     LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
@@ -593,7 +588,7 @@ Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& 
 
 Codec::Answered HttpCodec::interrupt(Connection& connection, Interruption why) {
   if (why == Interruption::token_expired) {  // A running request completes, and the next one has its own token.
-    const Stage stage = connection.state != nullptr ? exchange_of(connection).stage : Stage::reading;
+    const Stage stage = connection.state() != nullptr ? exchange_of(connection).stage : Stage::reading;
     const bool has_stream = stage == Stage::subscribing || stage == Stage::streaming;
     return {.closes = has_stream && events_.write_end(connection, 0, {wire::WireError::token_expired})};
   }
@@ -604,7 +599,7 @@ Codec::Answered HttpCodec::interrupt(Connection& connection, Interruption why) {
                                                "Idempotency-Key",
                                                text_of(why))});
   }
-  return {.closes = connection.in_flight != 0};
+  return {.closes = !connection.requests.empty()};
 }
 
 void HttpCodec::report(Connection& connection, const Problem& problem) {

@@ -3,7 +3,7 @@
 
 /// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
 ///
-/// A request's bytes stay in Connection::input until the request is submitted or rejected. As a result, the usual
+/// A request's bytes stay in the connection's input until the request is submitted or rejected. As a result, the usual
 /// timeout for incomplete input also applies to HTTP, and a partly received request survives an upgrade.
 ///
 /// A request for /v1/session hands its connection over to the codec of the native protocol.
@@ -19,7 +19,7 @@
 #include "protocols/http/browser_policy.hpp"
 #include "protocols/http/message_bodies.hpp"
 #include "protocols/http/websocket.hpp"
-#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/authentication/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
 #include "runtime/perimeter/rate_limiter.hpp"

@@ -81,9 +81,9 @@ Checked<std::span<const std::byte>> MessageBodies::read(Connection& connection, 
 [[gnu::noinline]] Checked<std::span<const std::byte>> MessageBodies::read_large(Connection& connection,
                                                                                 std::string_view text,
                                                                                 const fbs::Object& type) {
-  read_ = std::static_pointer_cast<LargeRequest>(connection.conversion);
+  read_ = std::static_pointer_cast<LargeRequest>(connection.conversions.request());
   if (read_ == nullptr || &read_->type != &type || read_->text != text) {
-    connection.conversion = std::make_shared<LargeRequest>(*this, text, type);
+    connection.conversions.set_request(std::make_shared<LargeRequest>(*this, text, type));
     return {};
   }
   LOCKSTEP_ASSERT(read_->is_done, "a request must be retried only after its conversion");

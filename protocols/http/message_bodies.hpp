@@ -33,7 +33,7 @@ class MessageBodies {
   [[nodiscard]] Checked<std::span<const std::byte>> read(Connection& connection, const Request& request,
                                                          const Resource& resource);
   /// Builds the message of `handler` from JSON text, which may be empty. For a long text, both functions first return
-  /// no bytes and set Connection::conversion. Call them again once that is done.
+  /// no bytes and set the connection's conversion. Call them again once that is done.
   [[nodiscard]] Checked<std::span<const std::byte>> read(Connection& connection, std::string_view text,
                                                          const Handler& handler);
   /// See Codec::prepare(). print() uses the result.

@@ -17,9 +17,9 @@
 #include "protocols/redis/resp_commands.hpp"
 #include "protocols/redis/resp_parser.hpp"
 #include "protocols/redis/resp_session.hpp"
+#include "runtime/authentication/authenticator.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/crash/crash_handler.hpp"
-#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
@@ -118,7 +118,7 @@ std::string_view advice_for(TrapKind kind) {
 }
 
 RespSession& session_of(const Connection& connection) {
-  return static_cast<RespSession&>(*connection.state);
+  return static_cast<RespSession&>(*connection.state());
 }
 
 }  // namespace
@@ -141,18 +141,18 @@ RespCodec::RespCodec(const resp::Application& application, const CodecContext& c
 }
 
 Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
-  if (connection.state == nullptr) connection.state = std::make_unique<RespSession>();
+  if (connection.state() == nullptr) connection.set_state(std::make_unique<RespSession>());
   if (started_ns_ < 0) started_ns_ = now.steady_ns;
   RespSession& session = session_of(connection);
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
-  if (session.awaits_replies && connection.in_flight != 0) return {0, Then::wait_replies};
+  if (session.awaits_replies && !connection.requests.empty()) return {0, Then::wait_replies};
   session.awaits_replies = false;
   Consumed consumed;
   while (consumed.bytes != text.size()) {
     if (connection.should_await_output(text.size() - consumed.bytes)) return {consumed.bytes, Then::wait_output};
     // Stop reading at the in-flight limits. Also stop once buffered out-of-order replies fill half the output limit,
     // because a client that exceeds the output limit is disconnected.
-    if (connection.in_flight >= connection.allowance || session.count >= limits_.max_in_flight ||
+    if (connection.requests.is_at_limit() || session.count >= limits_.max_in_flight ||
         session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
@@ -178,7 +178,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
 }
 
 std::optional<std::string> RespCodec::save(const Connection& connection) const {
-  if (connection.state == nullptr) return "";
+  if (connection.state() == nullptr) return "";
   const RespSession& session = session_of(connection);
   if (session.transaction != nullptr && session.transaction->is_aborted()) return std::nullopt;
   return fmt::format("{} {} {}\n{}", std::to_underlying(session.protocol), session.database, session.name,
@@ -194,11 +194,11 @@ bool RespCodec::restore(Connection& connection, std::string_view saved, const No
   if (line_bytes == std::string_view::npos || !(line >> version >> session->database)) return false;
   line >> session->name;  // A name has no spaces, and may be empty.
   session->protocol = version == 3 ? resp::Protocol::resp3 : resp::Protocol::resp2;
-  connection.state = std::move(session);
-  connection.allowance = 1;
+  connection.set_state(std::move(session));
+  connection.requests.set_allowance(1);
   // Parsing the commands again rebuilds the open MULTI transaction. The client already has their replies.
   static_cast<void>(consume(connection, std::as_bytes(std::span(saved).subspan(line_bytes + 1)), now));
-  connection.output.clear();
+  outbox_.open(connection).clear();
   return true;
 }
 
@@ -226,7 +226,8 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   reply_.clear();
   resp::Command command(uppercase_name(arguments[0]), arguments, session.database, builder_, reply_, session.protocol);
   if (session.transaction != nullptr && name_ != "QUIT") return run_in_transaction(connection, command, now);
-  if (!connection.authenticated || (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
+  if (!connection.identity.is_authenticated() ||
+      (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
     // Bypass translate(), so that the application never sees a token or an unauthenticated command.
     (void)run_built_in(connection, command, now);
     if (std::exchange(awaits_token_, false)) return Then::wait_token;
@@ -234,7 +235,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
     if (command.is_forwarded()) return ask(connection, command, now);
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
   }
-  connection.has_fault |= reply_.starts_with('-');
+  if (reply_.starts_with('-')) connection.useless.note_fault();
   reply_now(connection, reply_);
   return name_ == "QUIT" ? Then::close_after_replies : Then::more;
 }
@@ -246,12 +247,12 @@ bool RespCodec::run_built_in(Connection& connection, resp::Command& command, con
                             .commands = metrics_.requests_total.value() + metrics_.queries_total.value(),
                             .uptime_seconds = static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
                             .databases = application_.databases,
-                            .client_id = static_cast<std::int64_t>(std::to_underlying(connection.route) & max_id),
+                            .client_id = static_cast<std::int64_t>(std::to_underlying(connection.route()) & max_id),
                             .is_leader = intake_.may_sequence() && !intake_.is_halted(),
                             .has_transactions = application_.combine != nullptr,
-                            .address = [&] { return advertised_.value_or(network_.endpoints(connection.id).local); },
+                            .address = [&] { return advertised_.value_or(network_.endpoints(connection.id()).local); },
                             .has_credentials = authenticator_.has_credentials(),
-                            .is_authenticated = connection.authenticated,
+                            .is_authenticated = connection.identity.is_authenticated(),
                             .authenticate = [&](std::string_view token) { return authenticate(connection, token); }};
   reply_to_server_command(command, session_of(connection), info, reply_);
   if (!reply_.empty()) return true;
@@ -264,7 +265,7 @@ bool RespCodec::run_built_in(Connection& connection, resp::Command& command, con
 
 Authentication RespCodec::authenticate(Connection& connection, std::string_view token) {
   const Authentication outcome =
-      token.empty() ? Authentication::unknown_credential : authenticator_.authenticate(connection, token);
+      token.empty() ? Authentication::unknown_credential : authenticator_.authenticate(connection.identity, token);
   awaits_token_ = outcome == Authentication::pending;
   if (!awaits_token_ && outcome != Authentication::accepted)
     metrics_.errors_total[static_cast<std::size_t>(report_of(outcome).error)].add();
@@ -300,7 +301,7 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     return reject("-ERR Command not allowed inside a transaction\r\n");
   if (!call_application([&] { application_.translate(command); })) return false;
   if (command.is_forwarded()) {
-    if (intake_.is_forbidden(command.to(), command.message_type(), connection.principal))
+    if (intake_.is_forbidden(command.to(), command.message_type(), connection.identity.principal()))
       return reject(rejection_reply(wire::WireError::forbidden));
     if (!transaction.add_message(command)) return reject("-ERR all commands of a transaction must use one actor\r\n");
   } else {
@@ -335,15 +336,15 @@ Consumed::Then RespCodec::exec(Connection& connection, resp::Command& command, c
 Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& command, const Now& now) {
   RespSession& session = session_of(connection);
   InboundMessage message{.message_type = command.message_type(),
-                         .route = connection.route,
+                         .route = connection.route(),
                          .request = session.first + session.count,
                          .ack_distance = static_cast<std::uint32_t>(session.count),
                          .payload = command.payload(),
-                         .principal = connection.principal};
+                         .principal = connection.identity.principal()};
   message.address_to(command.to());
   // Queries bypass the journal. To keep a connection's commands in order, a query waits for the replies to earlier
   // writes, and a write for the replies to earlier queries.
-  session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();
+  session.awaits_replies = !connection.requests.empty() && session.runs_queries != command.is_query();
   if (session.awaits_replies) return Then::wait_replies;
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]] {
     metrics_.count_error(connection, wire::WireError::rate_limited);
@@ -360,7 +361,7 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   if (admission == Admission::accepted) {
     RespSession::Pending& slot = session.push(command.shape());
     if (session.transaction != nullptr) session.submit_transaction(slot);
-    ++connection.in_flight;
+    connection.requests.add();
     session.runs_queries = command.is_query();
     (command.is_query() ? metrics_.queries_total : metrics_.requests_total).add();
   } else {
@@ -384,7 +385,7 @@ void RespCodec::reply_now(Connection& connection, std::string_view text) {
 
 Codec::Answered RespCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                       std::span<const std::byte> payload) {
-  if (connection.state == nullptr) return {};  // The connection has sent no commands.
+  if (connection.state() == nullptr) return {};  // The connection has sent no commands.
   RespSession& session = session_of(connection);
   RespSession::Pending* const slot = session.find(reply.request);
   if (slot == nullptr || slot->replied) return {};
@@ -408,7 +409,7 @@ Codec::Answered RespCodec::interrupt(Connection& connection, Interruption why) {
   for (RespSession& session = session_of(connection); session.count != 0; session.pop())
     output.append(session.front().replied ? session.front().early
                                           : shortage_reply(disk_full_text, "may still be executed later"));
-  return {connection.in_flight};
+  return {connection.requests.count()};
 }
 
 std::string RespCodec::shortage_reply(std::string_view cause, std::string_view outcome) {

@@ -9,8 +9,8 @@
 
 #include "lockstep/resp.hpp"
 #include "protocols/redis/resp_session.hpp"
+#include "runtime/authentication/authentication.hpp"
 #include "runtime/io/network.hpp"
-#include "runtime/perimeter/authentication.hpp"
 
 namespace lockstep {
 

@@ -14,34 +14,42 @@ std::uint32_t ClientShares::guarantee_of(std::uint32_t max_connections, std::uin
   return share - std::min(share, static_cast<std::uint32_t>(4 * std::sqrt(share)));
 }
 
-void ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
+ClientOrigin ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
   ++count_;
   if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_add(1, std::memory_order_relaxed);
+
+  ConnectionUsage& usage = connection.usage;
+  usage.is_counted_ = true;
+  usage.last_use_ns_ = now_ns;
+  usage.window_ = min_window;
+  usage.burst_ = replies_that_fit(limits_.max_reply_bytes);
+
+  ++last_serial_;
   const std::string address = address_group(remote_host);
-  connection.usage = {.serial = ++last_serial_,
-                      .source = siphash13(limits_.hash_secret, std::as_bytes(std::span(address))),
-                      .last_use_ns = now_ns,
-                      .window = min_window,
-                      .burst = replies_that_fit(limits_.max_reply_bytes)};
+  return {connection.slot(), last_serial_, siphash13(limits_.hash_secret, std::as_bytes(std::span(address)))};
 }
 
 void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
   if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_sub(1, std::memory_order_relaxed);
   --count_;
-  memory_bytes_ -= std::exchange(connection.usage, {}).memory_bytes;
-  abandoned_ += connection.in_flight;
-  if (connection.in_flight != 0) abandoned_changed_ns_ = now_ns;
+  memory_bytes_ -= std::exchange(connection.usage, {}).memory_bytes_;
+
+  if (connection.requests.empty()) return;
+  abandoned_ += connection.requests.count();
+  abandoned_changed_ns_ = now_ns;
+  end_requests(connection, connection.requests.count());
 }
 
 std::vector<Connection*> ClientShares::slot_victims() {
   std::vector<SlotHolder> holders, unauthenticated;
   for (const Connection& connection : connections_.all()) {
     const ConnectionUsage& usage = connection.usage;
-    if (usage.serial == 0) continue;
-    const auto [principal, address] = connection.client();
+    if (!usage.is_counted_) continue;
+    const auto [principal, address] = connection.identity.key();
     const std::uint64_t source = principal != anonymous ? principal : address;
-    holders.push_back({usage.serial, source, usage.uses, usage.last_use_ns, connection.is_reserved()});
-    if (!connection.authenticated) unauthenticated.push_back(holders.back());
+    holders.push_back({connection.identity.origin().serial, source, usage.uses_, usage.last_use_ns_,
+                       connection.identity.is_reserved()});
+    if (!connection.identity.is_authenticated()) unauthenticated.push_back(holders.back());
   }
   // The other threads may have most of the node's connections, so the reserve does not depend on this thread's total.
   if (std::ranges::count(holders, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
@@ -55,7 +63,7 @@ std::vector<Connection*> ClientShares::slot_victims() {
   std::ranges::sort(holders, {}, &SlotHolder::id);
   std::vector<Connection*> victims;
   for (Connection& connection : connections_.all())
-    if (std::ranges::binary_search(holders, connection.usage.serial, {}, &SlotHolder::id))
+    if (std::ranges::binary_search(holders, connection.identity.origin().serial, {}, &SlotHolder::id))
       victims.push_back(&connection);
   return victims;
 }
@@ -63,7 +71,7 @@ std::vector<Connection*> ClientShares::slot_victims() {
 [[gnu::noinline]] HolderRanking ClientShares::rank_holders() const {
   std::vector<Principal> principals;
   for (const Connection& connection : connections_.all())
-    if (connection.usage.serial != 0) principals.push_back(connection.client().first);
+    if (connection.usage.is_counted_) principals.push_back(connection.identity.key().first);
   std::ranges::sort(principals);
   HolderRanking ranking;
   for (auto first = principals.begin(); first != principals.end();) {
@@ -75,8 +83,8 @@ std::vector<Connection*> ClientShares::slot_victims() {
 }
 
 TurnTaker ClientShares::client_of(const Connection& connection) const {
-  const auto [principal, address] = connection.client();
-  if (principal == anonymous) return {address, connection.authenticated};
+  const auto [principal, address] = connection.identity.key();
+  if (principal == anonymous) return {address, connection.identity.is_authenticated()};
   return {siphash13(limits_.hash_secret, std::as_bytes(std::span(&principal, 1))), true};
 }
 
@@ -84,12 +92,12 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   std::vector<MemoryHolder> holders;
   std::size_t reserved_bytes = 0;
   for (Connection& connection : connections_.all()) {
-    if (connection.usage.serial == 0) continue;
-    if (connection.state != nullptr) connection.state->shrink();
-    connection.keyed.shrink();
+    if (!connection.usage.is_counted_) continue;
+    if (connection.state() != nullptr) connection.state()->shrink();
+    connection.session.shrink();
     measure(connection);
-    holders.push_back({std::to_underlying(connection.route), connection.usage.memory_bytes, stalled_ns(connection)});
-    if (connection.is_reserved()) reserved_bytes += connection.usage.memory_bytes;
+    holders.push_back({std::to_underlying(connection.route()), connection.usage.memory_bytes_, stalled_ns(connection)});
+    if (connection.identity.is_reserved()) reserved_bytes += connection.usage.memory_bytes_;
   }
   std::size_t limit_bytes = limits_.memory_bytes;
   const auto spare = [&](const auto& is_spared) {
@@ -99,7 +107,7 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
       return true;
     });
   };
-  if (reserved_bytes <= limit_bytes / 2) spare([](const Connection& each) { return each.is_reserved(); });
+  if (reserved_bytes <= limit_bytes / 2) spare([](const Connection& each) { return each.identity.is_reserved(); });
 
   // A client whose connections together use at most an equal share of the remaining memory loses none of them. Opening
   // more connections therefore does not increase a share.
@@ -111,8 +119,8 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
     spare([&](const Connection& each) { return totals[client_of_connection(each)] <= share_bytes; });
   };
   // A stranger may have many addresses, so all addresses together first count as one client among the principals.
-  spare_modest([](const Connection& each) { return ClientKey(each.client().first, 0); });
-  spare_modest([](const Connection& each) { return each.client(); });
+  spare_modest([](const Connection& each) { return ClientKey(each.identity.key().first, 0); });
+  spare_modest([](const Connection& each) { return each.identity.key(); });
 
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))
@@ -120,13 +128,14 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   return victims;
 }
 
-std::uint32_t ClientShares::allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns) {
+std::uint32_t ClientShares::allowance(const Connection& connection, std::int64_t now_ns) {
   // abandoned_ counts the unanswered requests of closed connections, which still use up the shared limit. Some are
   // never answered, for example after a change of leader, so reset the count once it is unchanged for one second.
   if (now_ns - abandoned_changed_ns_ > 1'000'000'000) abandoned_ = 0;
-  const auto used = static_cast<std::uint32_t>(std::min<std::uint64_t>(total + abandoned_, limits_.shared_in_flight));
-  return std::clamp(connection.in_flight + limits_.shared_in_flight - used, connection.usage.window,
-                    connection.usage.burst);
+  const auto used =
+      static_cast<std::uint32_t>(std::min<std::uint64_t>(in_flight_ + abandoned_, limits_.shared_in_flight));
+  return std::clamp(connection.requests.count() + limits_.shared_in_flight - used, connection.usage.window_,
+                    connection.usage.burst_);
 }
 
 }  // namespace lockstep

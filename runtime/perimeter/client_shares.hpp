@@ -2,8 +2,8 @@
 #pragma once
 
 /// Shares one client I/O thread's limited resources among its clients: connections, buffer memory and in-flight
-/// requests. This class tracks their use and chooses which connections to evict. Perimeter closes them.
-/// docs/reference/limits.md states the rules.
+/// requests. This class tracks their use and chooses which connections to evict. ConnectionCloser closes them.
+/// docs/reference/limits.md states the guarantees.
 ///
 /// Client I/O thread only.
 
@@ -34,7 +34,7 @@ class ClientShares {
     /// slots.
     std::uint32_t guaranteed_connections = 0;
     /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
-    /// guaranteed number of requests in flight (ConnectionUsage::window).
+    /// guaranteed number of requests in flight.
     std::uint32_t shared_in_flight = 1024;
     /// Largest reply size. A new connection's limit on in-flight requests assumes that every reply is this large.
     std::uint32_t max_reply_bytes = 0;
@@ -53,7 +53,8 @@ class ClientShares {
   /// less four standard deviations of the kernel's random assignment.
   [[nodiscard]] static std::uint32_t guarantee_of(std::uint32_t max_connections, std::uint32_t threads);
 
-  void add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
+  /// Starts to count a new connection. Its identity must get the result.
+  [[nodiscard]] ClientOrigin add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
   /// Stops counting the resources of a connection that is closing. Call once for each add().
   void remove(Connection& connection, std::int64_t now_ns);
   /// Returns true if the node, which may have `max_connections`, has no slot for another connection of this thread.
@@ -65,41 +66,50 @@ class ClientShares {
   [[nodiscard]] std::vector<Connection*> slot_victims();
   /// Returns the principals with the most connections.
   [[nodiscard]] HolderRanking rank_holders() const;
-  /// Identifies Connection::client() for a TurnQueue.
+  /// Identifies the connection's client for a TurnQueue.
   [[nodiscard]] TurnTaker client_of(const Connection& connection) const;
 
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {
-    std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity() +
-                        connection.postponed.bytes() + connection.unread.memory_bytes() + connection.parked_bytes;
-    if (connection.state != nullptr) bytes += connection.state->memory_bytes();
-    if (connection.conversion != nullptr) bytes += connection.conversion->memory_bytes;
-    if (connection.tls != TlsState::off)
-      bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
-    bytes += connection.keyed.memory_bytes();
-    memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
+    std::size_t bytes = connection.input.memory_bytes() + connection.output.memory_bytes() +
+                        connection.postponed.bytes() + connection.conversions.memory_bytes() +
+                        connection.session.memory_bytes();
+    if (connection.state() != nullptr) bytes += connection.state()->memory_bytes();
+    if (connection.identity.uses_tls()) {
+      const bool is_handshaking = connection.identity.tls() == TlsState::handshaking;
+      bytes += io::TlsNetwork::memory_bytes(is_handshaking, connection.output.unsent_bytes());
+    }
+    memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes_, bytes);
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }
   [[nodiscard]] bool exceeds_memory() const { return memory_bytes_ > limits_.memory_bytes; }
   /// Frees unused buffers, then returns the connections to close so that total memory use is within the limit.
   [[nodiscard]] std::vector<Connection*> memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns);
 
-  /// Returns how many requests the connection may have in flight now. `total` is the number of requests in flight on
-  /// all open connections.
-  [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
-  /// Call for each reply, with its size in `bytes`. Raises the connection's two limits on in-flight requests: `window`
-  /// applies while the node is busy, and `burst` otherwise. Both limits are capped at the number of replies of this
+  /// Returns the number of requests in flight on all open connections.
+  [[nodiscard]] std::uint64_t in_flight() const { return in_flight_; }
+  /// Counts requests that a codec has submitted, and has added to their connection.
+  void begin_requests(std::uint32_t requests) { in_flight_ += requests; }
+  /// Takes answered requests out of the total, and out of their connection.
+  void end_requests(Connection& connection, std::uint32_t requests) {
+    in_flight_ -= requests;
+    connection.requests.remove(requests);
+  }
+  /// Returns how many requests the connection may have in flight now.
+  [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::int64_t now_ns);
+  /// Call for each reply, with its size in `bytes`. Raises the connection's two limits on in-flight requests: `window_`
+  /// applies while the node is busy, and `burst_` otherwise. Both limits are capped at the number of replies of this
   /// size that fit in `window_bytes`, which bounds the memory for the connection's replies.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
-    connection.usage.burst += burst_step;
-    ++connection.usage.window;
+    connection.usage.burst_ += burst_step;
+    ++connection.usage.window_;
     fit_window(connection, bytes);
   }
   /// Applies only the cap. A codec calls this if it has expanded a reply to `bytes`.
   static void fit_window(Connection& connection, std::uint32_t bytes) {
     ConnectionUsage& usage = connection.usage;
-    if (std::uint64_t{usage.burst} * (bytes + 1) > window_bytes) usage.burst = replies_that_fit(bytes);
-    usage.window = std::min(usage.window, usage.burst);
+    if (std::uint64_t{usage.burst_} * (bytes + 1) > window_bytes) usage.burst_ = replies_that_fit(bytes);
+    usage.window_ = std::min(usage.window_, usage.burst_);
   }
   /// Call when a reply arrives after its connection has closed. Until then, the request still counted as in flight.
   void note_orphan(std::int64_t now_ns) {
@@ -122,6 +132,7 @@ class ClientShares {
   std::uint32_t count_ = 0;
   std::uint64_t last_serial_ = 0;
   std::size_t memory_bytes_ = 0;
+  std::uint64_t in_flight_ = 0;
   /// Number of requests that are still queued although their connections have closed. They count against the shared
   /// in-flight limit, so that a client cannot queue more requests by reconnecting.
   std::uint64_t abandoned_ = 0;

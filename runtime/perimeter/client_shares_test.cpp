@@ -53,8 +53,7 @@ TEST_CASE("an IPv6 /64 is one address, and an embedded IPv4 address is its own")
   ClientShares shares(table, {});
   const auto client_at = [&](const char* host) {
     Connection connection;
-    shares.add(connection, host, 0);
-    return connection.client();
+    return ClientIdentity(shares.add(connection, host, 0)).key();
   };
   CHECK(client_at("2001:db8::1") == client_at("2001:db8::ffff:2"));
   CHECK(client_at("2001:db8::1") != client_at("2001:db8:0:1::1"));
@@ -85,10 +84,11 @@ TEST_CASE("unread replies and partial frames share one memory limit, and time ou
 TEST_CASE("the connections of one address do not evict an older connection of another for its memory") {
   ConnectionTable table(101, RouteId::none);
   ClientShares shares(table, {.memory_bytes = 1'000'000});
+  BufferPool buffers;
   const auto connect = [&](std::uint64_t id, const char* host) {
     Connection* const connection = table.open(io::ConnectionId{id}, false);
-    shares.add(*connection, host, 0);
-    connection->input.reserve(20'000);
+    connection->identity = ClientIdentity(shares.add(*connection, host, 0));
+    connection->input.keep(std::vector<std::byte>(20'000), buffers);
     return connection;
   };
   const Connection* const distant = connect(1, "192.0.2.1");
@@ -108,13 +108,10 @@ TEST_CASE("the reads of a client with many subscriptions do not delay those of a
     }
     bool write_end(Connection&, std::uint64_t, const wire::ErrorBody&) override { return false; }
   } sink;
-  Connection greedy;
-  Connection modest;
-  for (Connection* const each : {&greedy, &modest}) {
-    each->principal = each == &greedy ? 1 : 2;
-    each->route = RouteId{each->principal};
-    each->authenticated = true;
-  }
+  Connection greedy(io::ConnectionId{1}, RouteId{1}, 0);
+  Connection modest(io::ConnectionId{2}, RouteId{2}, 1);
+  greedy.identity = ClientIdentity({}, 1);
+  modest.identity = ClientIdentity({}, 2);
   PerimeterFixture fixture;
   Subscriptions& subscriptions = fixture.perimeter.codec_context().subscriptions;
   const std::string query = payload_of<GetBalance>(std::uint64_t{6});
@@ -130,9 +127,9 @@ TEST_CASE("the reads of a client with many subscriptions do not delay those of a
 
   subscriptions.send_reads();
   fixture.queries.publish();
-  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == greedy.route);
+  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == greedy.route());
   fixture.queries.release();
-  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == modest.route);
+  CHECK(frame_at<QueryFrame>(fixture.queries.peek()).route == modest.route());
 }
 
 TEST_CASE("on a busy node, each connection is limited to the window that its replies have earned") {

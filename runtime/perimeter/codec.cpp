@@ -4,7 +4,7 @@
 #include <fmt/format.h>
 
 #include "lockstep/detail/assert.hpp"
-#include "runtime/perimeter/authentication.hpp"
+#include "runtime/authentication/authentication.hpp"
 
 namespace lockstep {
 
@@ -13,7 +13,7 @@ void PerimeterMetrics::count_error(Connection& connection, wire::WireError error
   errors_total[static_cast<std::size_t>(error)].add();
   const bool is_state_of_node = error == overload || error == not_leader || error == halted || error == behind ||
                                 error == stopping || error == quarantined;
-  connection.has_fault |= !is_state_of_node;
+  if (!is_state_of_node) connection.useless.note_fault();
 }
 
 wire::WireError rejection(Admission admission) {

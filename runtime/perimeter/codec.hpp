@@ -37,7 +37,7 @@ struct Consumed {
     wait_capacity,        ///< Retry the remaining bytes when the sequencer or executor has capacity.
     wait_replies,         ///< Retry the remaining bytes after in-flight requests complete.
     wait_token,           ///< Retry the remaining bytes once the token in them has been verified.
-    wait_conversion,      ///< Retry the remaining bytes once Connection::conversion is done.
+    wait_conversion,      ///< Retry the remaining bytes once the request has been converted.
     wait_output,          ///< Retry the remaining bytes after the client has read some replies.
     close_after_replies,  ///< Complete in-flight requests, then close.
     close_after_flush,    ///< Flush the output, then close.
@@ -70,7 +70,8 @@ struct CodecLimits {
 
   /// Returns true if the connection's next request must not run, because its idempotency key may have expired.
   [[nodiscard]] bool has_key_waited_too_long(const Connection& connection, std::int64_t now_ns) const {
-    return connection.waiting_since_ns != 0 && now_ns - connection.waiting_since_ns > max_key_wait_ns;
+    const std::int64_t oldest_ns = connection.wait.oldest_input_ns();
+    return oldest_ns != 0 && now_ns - oldest_ns > max_key_wait_ns;
   }
 
   /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds the number of replies
@@ -101,7 +102,7 @@ struct PerimeterMetrics {
   Counter stream_gaps_total;
   Counter outstanding_total;                     ///< Requests still in flight at the shutdown deadline.
   Counter orphans_total;                         ///< Replies dropped because the connection had closed.
-  Counter holds_total;                           ///< Times a connection was paused by backpressure.
+  Counter pauses_total;                          ///< Times that the node stopped reading a socket for backpressure.
   Counter errors_total[wire::wire_error_count];  ///< Error counts, indexed by WireError.
   LatencyHistogram request_latency;
   LargestHolders connection_holders;
@@ -158,7 +159,7 @@ class Codec {
   Codec& operator=(const Codec&) = delete;
   virtual ~Codec() = default;
 
-  /// Consumes complete requests from the start of `bytes`, and adds those that it submits to Connection::in_flight.
+  /// Consumes complete requests from the start of `bytes`, and adds those that it submits to Connection::requests.
   [[nodiscard]] virtual Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) = 0;
   /// Returns true if the connection's large replies and events need prepare().
   [[nodiscard]] virtual bool converts_replies(const Connection&) const { return false; }

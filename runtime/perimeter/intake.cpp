@@ -2,6 +2,7 @@
 #include "runtime/perimeter/intake.hpp"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 #include <utility>
 
@@ -57,6 +58,7 @@ Intake::Intake(const Application& application, Destinations destinations, std::s
   for (const ByteRing* ring : destinations_.queries)
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
                     "a message of max_payload_bytes must fit in each query ring");
+
   if (destinations_.leadership != nullptr && takes_queries())
     waiting_ = std::make_unique<ByteRing>(destinations_.queries.front()->capacity_bytes(),
                                           sizeof(QueryFrame) + max_payload_bytes);
@@ -76,6 +78,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!is_client_request) return submit_to_renamed(message, arrival_ns);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!admits(handler->access, message.principal, message.key)) return Admission::forbidden;
+
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (shortage_ != Admission::accepted) return shortage_;
@@ -84,6 +87,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
     if (destinations_.bans->rejects({message.actor_type, message.message_type, message.principal}, arrival_ns))
       return Admission::banned;
   }
+
   const RecordPrefix prefix{message.principal, message.requester.is_key() ? message.route : RouteId::none};
   RecordHeader header;
   header.length = static_cast<std::uint32_t>(prefix.stored_bytes() + key.size() + message.payload.size());
@@ -98,6 +102,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   header.timestamp_ns = arrival_ns;
   if (destinations_.records != nullptr) return submit_to_ring(header, prefix, key, message.payload, *handler);
 
+  // The copy is verified, because it is aligned and the client cannot change it. Without a commit, the claim lapses.
   std::byte* const at = destinations_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
   const std::span<const std::byte> aligned = write_body(at, prefix, key, message.payload);
@@ -111,8 +116,10 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
   if (is_paused()) return Admission::no_capacity;
   const std::span<std::byte> frame = claim_or_publish(*destinations_.records, sizeof(InboundFrame) + header.length);
   if (frame.empty()) return Admission::no_capacity;
+
   const std::span<const std::byte> aligned = write_body(frame.data() + sizeof(InboundFrame), prefix, key, payload);
   const bool valid = application_.verify(handler, aligned);
+
   // A claimed frame cannot be withdrawn, so an invalid one tells the sequencer to skip it.
   const InboundFrame inbound{.kind = valid ? InboundFrame::Kind::record : InboundFrame::Kind::rejected,
                              .step_downs = step_downs_,
@@ -163,9 +170,12 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (shortage_ == Admission::disk_full) return shortage_;
+
   const std::vector<std::byte> body = record_body(header, prefix, actor, payload);
-  if (!actor.string_key.empty() && body.size() > sizeof prefix + max_payload_bytes_) return Admission::too_large;
+  const bool has_outgrown_limit = !actor.string_key.empty() && body.size() > sizeof prefix + max_payload_bytes_;
+  if (has_outgrown_limit) return Admission::too_large;
   header.timestamp_ns = arrival_ns;
+
   if (destinations_.sequencer != nullptr) {
     if (!destinations_.sequencer->make_room_for(header, prefix.principal)) return Admission::no_capacity;
     std::byte* const at = destinations_.sequencer->claim(body.size());
@@ -174,6 +184,7 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
     destinations_.sequencer->commit(header, arrival_ns);
     return Admission::accepted;
   }
+
   if (is_paused()) return Admission::no_capacity;
   const std::span<std::byte> frame = claim_or_publish(*destinations_.records, sizeof(InboundFrame) + body.size());
   if (frame.empty()) return Admission::no_capacity;
@@ -188,6 +199,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (!is_client_query) return query_renamed(message, arrival_ns, stale);
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!admits(handler->access, message.principal, message.key)) return Admission::forbidden;
+
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
   const bool waits = waiting_ != nullptr && !stale;
@@ -195,6 +207,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (waits && !may_sequence()) return Admission::not_leader;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (!resumed_.empty()) return Admission::no_capacity;  // This query must not overtake those.
+
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);
   if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
@@ -202,6 +215,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
   const std::span<std::byte> frame = claim_or_publish(ring, sizeof(QueryFrame) + key.size() + message.payload.size());
   if (frame.empty()) return Admission::no_capacity;
+
   QueryFrame header;
   header.route = message.route;
   header.principal = message.principal;
@@ -218,10 +232,12 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
 int Intake::release_queries() {
   int released = resumed_.empty() ? 0 : forward_resumed();
   if (waiting_ == nullptr) return released;
+
   for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
     QueryFrame header;
     std::memcpy(&header, frame.data(), sizeof header);
     if (header.round > leadership_.reads.passed()) break;
+
     ByteRing& ring = ring_to(header.actor_type, header.key);
     const std::span<std::byte> to = ring.claim(frame.size());
     if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
@@ -236,6 +252,7 @@ int Intake::forward_resumed() {
   const auto claim = [this](const QueryFrame& query, std::size_t bytes) {
     return ring_to(query.actor_type, query.key).claim(bytes);
   };
+
   int forwarded = 0;
   while (!resumed_.empty()) {
     forwarded += resumed_.front().forward(claim);
@@ -251,6 +268,7 @@ bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, 
   const std::span<std::byte> frame =
       ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + key.size() + sizeof read + query.size());
   if (frame.empty()) return false;
+
   const QueryFrame header{.route = route,
                           .request = id,
                           .key = actor.key,
@@ -258,6 +276,7 @@ bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, 
                           .message_type = stream_read_type,
                           .length = static_cast<std::uint32_t>(key.size() + sizeof read + query.size()),
                           .key_bytes = key.size()};
+
   std::byte* to = frame.data();
   to = std::ranges::copy(object_bytes(header), to).out;
   to = std::ranges::copy(key, to).out;
@@ -270,6 +289,7 @@ bool Intake::follow_leadership() {
   // Pairs with the release in Leadership::step_down().
   const std::uint64_t step_downs = leadership_.step_downs.load(std::memory_order_acquire);
   if (step_downs == step_downs_) return false;
+
   step_downs_ = step_downs;
   while (waiting_ != nullptr && !waiting_->peek().empty()) waiting_->release();
   return true;
@@ -279,7 +299,10 @@ void Intake::follow_pause() {
   if (destinations_.pause_number == nullptr) return;
   const std::uint64_t number = destinations_.pause_number->load(std::memory_order_relaxed);
   if (number == pause_number_) return;
-  if (destinations_.records != nullptr && number % 2 != 0) {
+
+  // The confirmation follows this thread's last record through the ring.
+  const bool must_confirm = destinations_.records != nullptr && number % 2 != 0;
+  if (must_confirm) {
     const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame));
     if (frame.empty()) return;
     copy(frame.data(), object_bytes(InboundFrame{.kind = InboundFrame::Kind::paused, .pause_number = number}));
@@ -301,17 +324,30 @@ Admission Intake::read_shortage() const {
 }
 
 std::uint64_t Intake::node_version() const {
-  std::uint64_t changes =
-      destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
-  changes += leadership_.step_downs.load(std::memory_order_relaxed);
-  const auto shortage = static_cast<std::uint64_t>(read_shortage());
-  return (changes << 16U) + (shortage << 8U) + (leader() << 1U) + (is_behind() ? 1 : 0);
+  // The version fits in one word, so that a thread can keep it in an atomic. Only a change of it has a meaning.
+  struct NodeVersion {
+    std::uint32_t leader;
+    std::uint16_t pauses_and_step_downs;
+    std::uint8_t shortage;
+    bool is_behind;
+  };
+
+  const std::atomic<std::uint64_t>* const pause_number = destinations_.pause_number;
+  const std::uint64_t pauses = pause_number != nullptr ? pause_number->load(std::memory_order_relaxed) : 0;
+  const std::uint64_t step_downs = leadership_.step_downs.load(std::memory_order_relaxed);
+  return std::bit_cast<std::uint64_t>(
+      NodeVersion{.leader = static_cast<std::uint32_t>(leader()),
+                  .pauses_and_step_downs = static_cast<std::uint16_t>(pauses + step_downs),
+                  .shortage = static_cast<std::uint8_t>(read_shortage()),
+                  .is_behind = is_behind()});
 }
 
 bool Intake::is_blocked() const {
-  return (waiting_ != nullptr && waiting_->has_frames()) || !resumed_.empty() ||
-         (destinations_.pause_number != nullptr &&
-          destinations_.pause_number->load(std::memory_order_relaxed) != pause_number_);
+  const bool has_queries = (waiting_ != nullptr && waiting_->has_frames()) || !resumed_.empty();
+  if (has_queries) return true;
+
+  const std::atomic<std::uint64_t>* const requested = destinations_.pause_number;
+  return requested != nullptr && requested->load(std::memory_order_relaxed) != pause_number_;
 }
 
 }  // namespace lockstep

@@ -7,7 +7,7 @@
 #include <span>
 #include <utility>
 
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "runtime/perimeter/intake.hpp"
 
 namespace lockstep {

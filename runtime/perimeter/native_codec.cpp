@@ -28,7 +28,7 @@ constexpr std::string_view late_key_text =
     "an earlier one may have";
 
 bool uses_json(const Connection& connection) {
-  return (connection.capabilities & wire::capability_json) != 0;
+  return connection.session.has_capability(wire::capability_json);
 }
 
 bool has_idempotency_key(const FrameHeader& header) {
@@ -39,12 +39,12 @@ InboundMessage message_of(const Connection& connection, const FrameHeader& heade
   return {.actor_type = header.actor_type,
           .message_type = header.message_type,
           .key = header.key,
-          .route = connection.route,
-          .requester = Requester::of_session(connection.session),
+          .route = connection.route(),
+          .requester = Requester::of_session(connection.session.id()),
           .request = header.request,
           .ack_distance = header.ack_distance,
           .payload = payload,
-          .principal = connection.principal};
+          .principal = connection.identity.principal()};
 }
 
 template <class T>
@@ -70,6 +70,7 @@ void append(std::string& output, std::span<const std::byte> bytes) {
 /// Removes the key from the end of a frame that has wire::flag_string_key. The key is empty if it is malformed.
 [[gnu::noinline]] Address take_string_key(const FrameHeader& header, std::span<const std::byte>& payload) {
   if (header.key > payload.size()) return {header.actor_type};
+
   const std::string_view key(reinterpret_cast<const char*>(payload.last(header.key).data()), header.key);
   payload = payload.first(payload.size() - key.size());
   return Address::of(header.actor_type, StringKey::of(key));
@@ -96,15 +97,19 @@ CloseCode close_code_of(WireError error) {
 
 Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
   if (connection.should_await_output(bytes.size())) return {0, Then::wait_output};
+
   Consumed consumed;
   while (bytes.size() - consumed.bytes >= sizeof(FrameHeader)) {
     const std::span<const std::byte> rest = bytes.subspan(consumed.bytes);
     FrameHeader header;
     std::memcpy(&header, rest.data(), sizeof header);
+
+    // The header is checked before its payload has arrived, so that a bad frame never takes memory.
     if (!is_valid(connection, header)) return {consumed.bytes, close_with_error(connection, 0, WireError::malformed)};
     if (const std::uint32_t limit = max_length(connection, header.kind); header.length > limit)
       return {consumed.bytes, close_with_error(connection, header.request, WireError::too_large, limit)};
     if (rest.size() < sizeof header + header.length) return consumed;
+
     consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), now.real_ns);
     if (consumed.must_retry()) return consumed;
     consumed.bytes += sizeof header + header.length;
@@ -114,14 +119,16 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
 }
 
 bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& header) const {
-  if (!connection.handshake_done && header.kind != FrameKind::hello) return false;
+  if (!connection.session.has_handshake_ && header.kind != FrameKind::hello) return false;
+
   const auto has_only = [&](unsigned flags) { return (header.flags & ~flags) == 0; };
   const auto is_unnumbered = [&] { return header.request == 0 && header.ack_distance == 0; };
   const auto has_number_only = [&] { return header.request != 0 && header.ack_distance == 0; };
+
   switch (header.kind) {
     case FrameKind::hello: {
-      const bool lacks_session = connection.session == 0 && !connection.opening;
-      const bool may_send_hello = lacks_session || (connection.capabilities & wire::capability_heartbeats) != 0;
+      const bool lacks_session = connection.session.id() == 0 && !connection.session.is_opening_;
+      const bool may_send_hello = lacks_session || connection.session.has_capability(wire::capability_heartbeats);
       return may_send_hello && header.flags == 0 && is_unnumbered();
     }
     case FrameKind::request:
@@ -157,28 +164,33 @@ std::uint32_t NativeCodec::max_length(const Connection& connection, FrameKind ki
 Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& header, std::span<const std::byte> payload,
                                  std::int64_t arrival_ns) {
   if (header.kind == FrameKind::hello) return take_hello(connection, payload, arrival_ns);
-  if (connection.opening) return Then::wait_replies;
+  if (connection.session.is_opening_) return Then::wait_replies;
+
   if (header.kind == FrameKind::goodbye) return take_goodbye(connection, arrival_ns);
   if (header.kind >= FrameKind::subscribe) [[unlikely]]
     return take_stream_frame(connection, header, payload);
-  if (connection.in_flight >= connection.allowance) return Then::wait_replies;
+
+  if (connection.requests.is_at_limit()) return Then::wait_replies;
   return take_message(connection, header, payload, arrival_ns);
 }
 
 Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHeader& header,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns) {
   const bool is_query = header.kind == FrameKind::query;
+
   // A halted node opens no sessions. Its clients must learn of the halt instead.
   const bool lacks_session =
-      !is_query && connection.session == 0 && !intake_.is_halted() && !has_idempotency_key(header);
+      !is_query && connection.session.id() == 0 && !intake_.is_halted() && !has_idempotency_key(header);
   if (lacks_session) return reject(connection, header.request, WireError::no_session);
   if (header.ack_distance >= limits_.reply_window)
     return reject(connection, header.request, WireError::window, limits_.reply_window);
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]]
     return reject_for_rate(connection, header.request, wait_ms);
+
   if (uses_json(connection)) [[unlikely]]
     return has_idempotency_key(header) ? take_keyed(connection, header, payload, arrival_ns)
                                        : take_json_message(connection, header, payload, arrival_ns);
+
   InboundMessage message = message_of(connection, header, payload);
   if ((header.flags & (wire::flag_string_key | wire::flag_idempotency_key)) != 0) [[unlikely]] {
     if (has_idempotency_key(header)) return take_keyed(connection, header, payload, arrival_ns);
@@ -193,16 +205,19 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                                                 std::span<const std::byte> payload,
                                                                 std::int64_t arrival_ns) {
   const std::string_view key = has_idempotency_key(header) ? take_idempotency_key(payload) : std::string_view();
-  const std::pair frame(connection.route, header.request);
+  const std::pair frame(connection.route(), header.request);
   if (waiting_json_ != frame) {
     if (const auto then = read_json(connection, header, payload, key, arrival_ns)) return *then;
   }
+
   InboundMessage message = message_of(connection, header, json_target_.message);
   message.message_type = json_target_.id;
   message.address_to(json_target_.actor);
-  const Then then = key.empty() || json_target_.is_query
-                        ? submit(connection, header, message, json_target_.is_query, arrival_ns)
-                        : submit_keyed(connection, key, message, {}, arrival_ns);
+  const bool is_keyed = !key.empty() && !json_target_.is_query;
+  const Then then = is_keyed ? submit_keyed(connection, key, message, {}, arrival_ns)
+                             : submit(connection, header, message, json_target_.is_query, arrival_ns);
+
+  // The conversion is kept, so that a frame is converted only once however often it must wait.
   const bool waits = then == Then::wait_capacity || then == Then::wait_replies;
   waiting_json_ = waits ? std::optional(frame) : std::nullopt;
   return then;
@@ -216,19 +231,23 @@ std::optional<Consumed::Then> NativeCodec::read_json(Connection& connection, con
   waiting_json_.reset();
   const auto target =
       json_->read(connection, header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
+
   if (!target) {
     const auto& [code, json, actor] = target.error();
-    if (key.empty() || !actor || arrival_ns >= limits_.old_retries_until_ns) {
+    const bool may_be_old_retry = !key.empty() && actor && arrival_ns < limits_.old_retries_until_ns;
+    if (!may_be_old_retry) {
       append_error(connection, header.request, {code}, json);
       return Then::more;
     }
+
     // The release before an upgrade may have accepted an earlier attempt.
     InboundMessage lookup = message_of(connection, header, {});
     lookup.message_type = 0;
     lookup.address_to(*actor);
     return submit_keyed(connection, key, lookup, {.error = code, .error_json = json}, arrival_ns);
   }
-  if (connection.awaits_conversion()) {
+
+  if (connection.conversions.has_unconverted_request()) {
     rates_.refund_message(connection);
     return Then::wait_conversion;
   }
@@ -243,12 +262,15 @@ std::optional<Consumed::Then> NativeCodec::read_json(Connection& connection, con
     if (!intake_.may_sequence()) return redirect(connection);  // The leader may serve queries.
     return reject(connection, header.request, WireError::unsupported);
   }
+
   Admission admission = is_query ? intake_.query(message, arrival_ns, (header.flags & wire::flag_stale) != 0)
                                  : intake_.submit(message, arrival_ns);
+  // A ban must not hide the reply to an attempt that ran before it.
   if (admission == Admission::banned) [[unlikely]]
     admission = intake_.look_up(message, arrival_ns);
   if (admission != Admission::accepted) return handle_unadmitted(connection, header.request, admission);
-  ++connection.in_flight;
+
+  connection.requests.add();
   Counter& submitted = is_query ? metrics_.queries_total : metrics_.requests_total;
   submitted.add();
   return Then::more;
@@ -280,9 +302,9 @@ std::shared_ptr<Conversion> NativeCodec::prepare(std::uint32_t message_type, std
 
 Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                         std::span<const std::byte> payload) {
-  if ((connection.capabilities & reply_capabilities) != 0) [[unlikely]]
-    return connection.keyed.empty() ? send_converted_reply(connection, reply, payload)
-                                    : send_keyed_reply(connection, reply, payload);
+  if (connection.session.has_capability(reply_capabilities)) [[unlikely]]
+    return connection.session.keyed_.empty() ? send_converted_reply(connection, reply, payload)
+                                             : send_keyed_reply(connection, reply, payload);
   return write_reply(connection, reply, payload, 0);
 }
 
@@ -291,11 +313,13 @@ Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame
   const std::uint64_t seq = take_seq(reply, payload);
   if (reply.outcome != Outcome::reply && reply.outcome != Outcome::no_reply)
     return write_reply(connection, reply, payload, seq);
+
   const auto message = convert(connection, reply.message_type, payload);
   if (!message) {
     append_error(connection, reply.request, {message.error().code}, message.error().text, seq);
     return {reply.replies};
   }
+
   ClientShares::fit_window(connection, static_cast<std::uint32_t>(message->size()));
   return write_reply(connection, reply, *message, seq);
 }
@@ -327,6 +351,7 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
     case Outcome::postponed:
       break;
   }
+
   FrameHeader header;
   header.kind = FrameKind::reply;
   header.flags = reply.detail != 0 ? wire::flag_refused : 0;
@@ -342,12 +367,14 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
 
 [[gnu::noinline]] Consumed::Then NativeCodec::take_keyed(Connection& connection, const FrameHeader& header,
                                                          std::span<const std::byte> payload, std::int64_t arrival_ns) {
-  if ((connection.capabilities & wire::capability_idempotency_keys) == 0)
+  if (!connection.session.has_capability(wire::capability_idempotency_keys))
     return close_with_error(connection, 0, WireError::malformed, 0,
                             "an idempotency key needs capability 256 in the hello");
+
   const std::size_t key_bytes = payload.empty() ? 0 : std::to_integer<std::size_t>(payload.front());
-  if (key_bytes == 0 || key_bytes >= payload.size() || header.ack_distance != 0)
-    return close_with_error(connection, 0, WireError::malformed);
+  const bool is_well_formed = key_bytes != 0 && key_bytes < payload.size() && header.ack_distance == 0;
+  if (!is_well_formed) return close_with_error(connection, 0, WireError::malformed);
+
   if (uses_json(connection)) return take_json_message(connection, header, payload, arrival_ns);
   const std::string_view key = take_idempotency_key(payload);
   InboundMessage message = message_of(connection, header, payload);
@@ -367,15 +394,18 @@ Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_vie
   identify_by_key(key, message);
   request.key_hash = message.request;
   request.message_hash = xxh3_64(message.payload, message.message_type);
-  if (!connection.keyed.can_add(request)) {
+
+  if (!connection.session.keyed_.can_add(request)) {
     rates_.refund_message(connection);
     return Then::wait_replies;
   }
+
   if (request.error == WireError{}) {
     if (limits_.has_key_waited_too_long(connection, arrival_ns)) {
       // The requests behind this one have waited too. The client resends them while their keys are certain to exist.
       return close_with_error(connection, 0, WireError::overload, 0, late_key_text);
     }
+
     const Admission admission = intake_.submit(message, arrival_ns);
     if (admission == Admission::accepted) {
       metrics_.requests_total.add();
@@ -388,12 +418,14 @@ Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_vie
       if (!is_verified) message.payload = {};
     }
   }
+
   if (request.error != WireError{}) {
     const Admission admission = intake_.look_up(message, arrival_ns);
     if (admission != Admission::accepted) return handle_unadmitted_key(connection, request.number, admission);
   }
-  connection.keyed.add(std::move(request));
-  ++connection.in_flight;
+
+  connection.session.keyed_.add(std::move(request));
+  connection.requests.add();
   return Then::more;
 }
 
@@ -401,6 +433,7 @@ Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_vie
 bool NativeCodec::may_have_run(const InboundMessage& message, Admission admission, std::int64_t arrival_ns) const {
   if (admission == Admission::banned) return true;
   if (admission != Admission::unknown_type && admission != Admission::verification_failed) return false;
+
   const ActorType* const actor = application_.actor(application_.resolve_actor_type(message.actor_type));
   return arrival_ns < limits_.old_retries_until_ns && actor != nullptr && actor->keys.contains(message.target());
 }
@@ -410,6 +443,7 @@ Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::u
   if (admission == Admission::disk_full) return reject(connection, request, WireError::overload, 0, disk_full_text);
   if (admission == Admission::memory_full) return reject(connection, request, WireError::overload, 0, memory_full_text);
   if (admission != Admission::not_leader) return handle_unadmitted(connection, request, admission);
+
   send_members(connection);
   return close_with_error(connection, request, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
 }
@@ -417,8 +451,9 @@ Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::u
 /// Sends any reply to a connection that has unanswered requests with a key.
 [[gnu::noinline]] Codec::Answered NativeCodec::send_keyed_reply(Connection& connection, ReplyFrame reply,
                                                                 std::span<const std::byte> payload) {
-  const auto request = connection.keyed.take(reply.request);
+  const auto request = connection.session.keyed_.take(reply.request);
   if (!request) return send_converted_reply(connection, reply, payload);
+
   reply.request = request->number;
   const WireError error = error_of(reply).code;
   if (error == WireError::stale || error == WireError::window) {
@@ -427,7 +462,9 @@ Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::u
                  uses_json(connection) ? json_->print_key_error(error) : std::string(text), take_seq(reply, payload));
     return {reply.replies};
   }
+
   if (error != WireError::quarantined) return send_converted_reply(connection, reply, payload);
+
   // A lookup has found no earlier attempt. The sequencer also makes a lookup of a request that has waited too long.
   if (request->error == WireError{}) {
     write_error(connection, 0, WireError::overload, 0, late_key_text);
@@ -442,72 +479,96 @@ Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::u
 
 // Sessions.
 
-/// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
+/// Checks a hello frame, and authenticates its client.
 Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
                                        std::int64_t arrival_ns) {
-  if (connection.opening) return Then::wait_replies;
+  NativeSession& session = connection.session;
+  if (session.is_opening_) return Then::wait_replies;
+
+  // The hello of an older client lacks the last fields, which then keep their defaults.
   wire::Hello hello;
   if (payload.size() < offsetof(wire::Hello, capabilities))
     return close_with_error(connection, 0, WireError::malformed);
   std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
   if (hello.magic != wire::protocol_magic) return close_with_error(connection, 0, WireError::malformed);
-  if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
-    return close_with_error(connection, 0, WireError::version, wire::protocol_version);
+  const bool knows_version = hello.version_min <= wire::protocol_version && wire::protocol_version <= hello.version_max;
+  if (!knows_version) return close_with_error(connection, 0, WireError::version, wire::protocol_version);
   if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
     return close_with_error(connection, 0, WireError::malformed);
+
+  // A client repeats its hello as a heartbeat. Replies may be on their way then, so their form must not change.
   const std::uint32_t capabilities = hello.capabilities & supported_capabilities();
-  if (connection.handshake_done && ((capabilities ^ connection.capabilities) & reply_capabilities) != 0)
-    return close_with_error(connection, 0, WireError::malformed);
-  connection.capabilities = capabilities;
-  // No frame has used the route yet, or this changes nothing.
-  connection.route = with_seq(connection.route, (capabilities & wire::capability_seq) != 0);
+  const bool changes_replies = ((capabilities ^ session.capabilities_) & reply_capabilities) != 0;
+  if (session.has_handshake_ && changes_replies) return close_with_error(connection, 0, WireError::malformed);
+  session.capabilities_ = capabilities;
+  connection.set_wants_seq(session.has_capability(wire::capability_seq));
+
   const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
   if (has_tag && hello.cluster_tag != limits_.cluster_tag)
     return close_with_error(connection, 0, WireError::wrong_cluster);
-  if (connection.session != 0 && hello.resume_session != connection.session)
-    return close_with_error(connection, 0, WireError::malformed);
-  const auto token = payload.last(hello.token_bytes);
-  const Authentication outcome =
-      authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()});
+  const bool changes_session = session.id_ != 0 && hello.resume_session != session.id_;
+  if (changes_session) return close_with_error(connection, 0, WireError::malformed);
+
+  const Authentication outcome = authenticate(connection, payload.last(hello.token_bytes));
   if (outcome == Authentication::pending) return Then::wait_token;
   if (outcome != Authentication::accepted)
     return close_with_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
-  if (connection.has_unknown_host && connection.principal == anonymous)
+  if (!session.is_host_known_ && connection.identity.principal() == anonymous)
     return close_with_error(connection, 0, WireError::unauthenticated, 0,
                             "this node does not serve anonymous clients under this name; add it to [http] hosts");
-  connection.session_expiry_ms = 0;
-  if ((hello.capabilities & wire::capability_heartbeats) != 0)
-    connection.session_expiry_ms =
-        std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
-  if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
-    connection.has_fault |= connection.handshake_done;  // A repetition changes nothing, and has no rate limit.
-    connection.handshake_done = true;
-    send_handshake(connection);
-    return Then::more;
-  }
+
+  const std::uint32_t chosen_expiry_ms =
+      std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
+  session.expiry_ms_ = (hello.capabilities & wire::capability_heartbeats) != 0 ? chosen_expiry_ms : 0;
+  const bool wants_session = hello.resume_session != 0 || (hello.capabilities & wire::capability_sessions) != 0;
+  if (wants_session) return open_session(connection, hello, arrival_ns);
+
+  if (session.has_handshake_) connection.useless.note_fault();  // A repetition changes nothing, and has no rate limit.
+  session.has_handshake_ = true;
+  send_handshake(connection);
+  return Then::more;
+}
+
+/// A connection may not change its credential after the handshake. Its subscriptions would otherwise survive the
+/// revocation of the credential that opened them.
+Authentication NativeCodec::authenticate(Connection& connection, std::span<const std::byte> token) {
+  const std::string_view text(reinterpret_cast<const char*>(token.data()), token.size());
+  if (!connection.session.has_handshake_) return authenticator_.authenticate(connection.identity, text);
+
+  const bool is_same = Authenticator::is_authenticated_by(connection.identity, text);
+  return is_same ? Authentication::accepted : Authentication::unknown_credential;
+}
+
+/// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
+Consumed::Then NativeCodec::open_session(Connection& connection, const wire::Hello& hello, std::int64_t arrival_ns) {
   if (const std::uint32_t wait_ms = rates_.count_hello(connection); wait_ms != 0)
     return reject_for_rate(connection, 0, wait_ms);
-  connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
+
+  NativeSession& session = connection.session;
+  const Principal principal = connection.identity.principal();
+  session.secret_ = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
   flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret),
-                                        connection.session_expiry_ms));
-  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
-                                                     std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
-                                                     arrival_ns, connection.principal);
+  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(principal, session.secret_), session.expiry_ms_));
+
+  const Admission admission =
+      intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route(),
+                             std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns, principal);
   if (admission == Admission::no_capacity) {
     rates_.refund_hello(connection);
     return Then::wait_capacity;
   }
   if (admission == Admission::not_leader) return redirect(connection);
   if (admission == Admission::disk_full) return report_full_disk(connection);
-  connection.handshake_done = true;
+
+  session.has_handshake_ = true;
   if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
-    connection.session = hello.resume_session;
+    session.id_ = hello.resume_session;
     send_handshake(connection);
     return Then::more;
   }
-  connection.opening = true;
-  ++connection.in_flight;
+
+  session.is_opening_ = true;
+  connection.requests.add();
   metrics_.session_records_total.add();
   return Then::more;
 }
@@ -526,11 +587,11 @@ std::uint32_t NativeCodec::supported_capabilities() const {
 
 /// Handles the outcome of a session record. Returns true if the connection must close.
 bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
-  connection.opening = false;
+  connection.session.is_opening_ = false;
   switch (static_cast<SessionEvent>(reply.detail)) {
     case SessionEvent::opened:
     case SessionEvent::resumed:
-      connection.session = reply.request;
+      connection.session.id_ = reply.request;
       send_handshake(connection);
       return false;
     case SessionEvent::closed:
@@ -551,35 +612,39 @@ bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
 
 void NativeCodec::send_handshake(Connection& connection) {
   send_members(connection);
+
   wire::HelloOk ok;
-  ok.capabilities = connection.capabilities | (connection.session != 0 ? wire::capability_sessions : 0U);
-  ok.session = connection.session;
-  ok.session_secret = connection.secret;
+  ok.capabilities = connection.session.capabilities_ | (connection.session.id() != 0 ? wire::capability_sessions : 0U);
+  ok.session = connection.session.id();
+  ok.session_secret = connection.session.secret_;
   ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
-  ok.principal = connection.principal;
+  ok.principal = connection.identity.principal();
   ok.schema_id = schema_id_;
   ok.cluster_tag = limits_.cluster_tag;
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();
   ok.idempotency_window_ms = limits_.idempotency_window_ms;
   ok.reply_window = limits_.reply_window;
-  ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
+  ok.session_expiry_ms = connection.session.expiry_ms_ != 0 ? connection.session.expiry_ms_ : limits_.session_expiry_ms;
+
   std::string& output = outbox_.open(connection);
   // Some clients read a fixed number of bytes, so only a client that asks for idempotency keys gets their field.
-  const bool has_keys = (connection.capabilities & wire::capability_idempotency_keys) != 0;
+  const bool has_keys = connection.session.has_capability(wire::capability_idempotency_keys);
   const std::uint32_t length = has_keys ? sizeof ok : offsetof(wire::HelloOk, idempotency_window_ms);
   append(output, FrameHeader{.length = length, .kind = FrameKind::hello_ok});
   output.append(reinterpret_cast<const char*>(&ok), length);
 }
 
 void NativeCodec::send_members(Connection& connection) {
-  if ((connection.capabilities & wire::capability_members) == 0) return;
+  if (!connection.session.has_capability(wire::capability_members)) return;
+
   std::string addresses;
   for (const MemberAddresses& member : intake_.members()) {
-    const std::string& address = connection.is_on_http_port ? member.http : member.native;
+    const std::string& address = connection.session.is_on_http_port_ ? member.http : member.native;
     if (!address.empty()) addresses += address + '\n';
   }
   if (addresses.empty()) return;
+
   std::string& output = outbox_.open(connection);
   append(output, FrameHeader{.length = static_cast<std::uint32_t>(addresses.size()), .kind = FrameKind::members});
   output += addresses;
@@ -587,23 +652,25 @@ void NativeCodec::send_members(Connection& connection) {
 
 /// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
-  if (connection.in_flight != 0) return Then::wait_replies;
-  if (connection.session == 0) return Then::close_after_replies;
+  if (!connection.requests.empty()) return Then::wait_replies;
+  if (connection.session.id() == 0) return Then::close_after_replies;
+
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
   const Admission admission =
-      intake_.submit_session(RecordKind::session_close, connection.session, connection.route,
+      intake_.submit_session(RecordKind::session_close, connection.session.id(), connection.route(),
                              std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
+
   if (admission == Admission::accepted) {
-    ++connection.in_flight;
+    connection.requests.add();
     metrics_.session_records_total.add();
   }
   return Then::close_after_replies;
 }
 
 std::optional<std::string> NativeCodec::save(const Connection& connection) const {
-  if (connection.is_on_http_port) return std::nullopt;
+  if (connection.session.is_on_http_port_) return std::nullopt;
   return "";
 }
 
@@ -616,6 +683,7 @@ std::optional<std::string> NativeCodec::save(const Connection& connection) const
     return Then::more;
   }
   if (header.kind != FrameKind::credit) return take_subscription(connection, header, payload);
+
   wire::Credit credit;
   if (payload.size() < sizeof credit) return close_with_error(connection, 0, WireError::malformed);
   std::memcpy(&credit, payload.data(), sizeof credit);
@@ -628,15 +696,17 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
                                               std::span<const std::byte> payload) {
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0)
     return reject_for_rate(connection, header.request, wait_ms);
+
   const bool has_string_key = (header.flags & wire::flag_string_key) != 0;
   Subscriptions::Request request{
       .id = header.request,
       .actor = has_string_key ? take_string_key(header, payload) : Address{header.actor_type, 0, header.key},
       .stream = header.message_type,
-      .principal = connection.principal};
+      .principal = connection.identity.principal()};
   request.actor.type = application_.resolve_actor_type(request.actor.type);
   if (has_string_key && request.actor.string_key.empty())
     return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close_after_flush : Then::more;
+
   static_assert(sizeof(wire::Subscribe) == sizeof(wire::Watch));
   if (payload.size() < sizeof(wire::Subscribe)) return close_with_error(connection, 0, WireError::malformed);
   std::span<const std::byte> message = payload.subspan(sizeof(wire::Subscribe));
@@ -646,6 +716,7 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
     request.stream = json_target_.id;
     message = json_target_.message;
   }
+
   if (header.kind == FrameKind::watch) {
     wire::Watch watch;
     std::memcpy(&watch, payload.data(), sizeof watch);
@@ -660,6 +731,7 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
     request.credit_bytes = subscribe.credit_bytes;
     request.start = subscribe.start;
   }
+
   const auto rejected = subscriptions_.open(connection, request, *this);
   const bool must_close = rejected && write_end(connection, header.request, *rejected);
   return must_close ? Then::close_after_flush : Then::more;
@@ -670,6 +742,7 @@ std::size_t NativeCodec::write_item(Connection& connection, std::uint64_t id, co
   if (item.kind != StreamItemKind::event) return append_item(connection, id, item, 0, {});
   if (const auto converted = convert(connection, message_type, message))
     return append_item(connection, id, item, message_type, *converted);
+
   append_item(connection, id, {item.position, StreamItemKind::gap}, 0, {});
   return 0;
 }
@@ -682,6 +755,7 @@ std::optional<std::size_t> NativeCodec::write_result(Connection& connection, std
     return std::nullopt;
   }
   if (!is_refusal) return append_item(connection, id, {result.position}, result.message_type, *message);
+
   const ReplyFrame refusal{
       .request = id, .message_type = result.message_type, .detail = static_cast<std::uint32_t>(TrapKind::refused)};
   static_cast<void>(write_reply(connection, refusal, *message, 0));
@@ -711,14 +785,16 @@ bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire
 // Errors.
 
 Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why) {
+  const NativeSession& session = connection.session;
+  const bool needs_journal = session.id() != 0 || session.is_opening_ || !session.keyed_.empty();
+
   switch (why) {
     case Interruption::leadership_lost:  // The client retries on the new leader, with the same request numbers.
-      if (connection.session == 0 && connection.in_flight == 0) return {};
+      if (session.id() == 0 && connection.requests.empty()) return {};
       redirect(connection);
       break;
     case Interruption::disk_full:
-      // Queries need no journal.
-      if (connection.session == 0 && !connection.opening && connection.keyed.empty()) return {};
+      if (!needs_journal) return {};
       report_full_disk(connection);
       break;
     case Interruption::credential_revoked:
@@ -742,12 +818,13 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
 /// Answers a frame that exceeds the rate limit. `request` is 0 for a hello.
 [[gnu::noinline]] Consumed::Then NativeCodec::reject_for_rate(Connection& connection, std::uint64_t request,
                                                               std::uint32_t wait_ms) {
-  const bool is_understood = (connection.capabilities & wire::capability_rate_limits) != 0;
+  const bool is_understood = connection.session.has_capability(wire::capability_rate_limits);
   if (is_understood && request != 0)
     return reject(connection, request, WireError::rate_limited, wait_ms, rate_limit_text(wait_ms));
+
   // Another client would take an error for one request to mean that no attempt has run. It must reconnect and resend
   // instead. It first gets the replies to its other requests, or it would resend those for ever.
-  if (!is_understood && connection.in_flight != 0) return Then::wait_replies;
+  if (!is_understood && !connection.requests.empty()) return Then::wait_replies;
   const WireError error = is_understood ? WireError::rate_limited : WireError::overload;
   return close_with_error(connection, 0, error, wait_ms, rate_limit_text(wait_ms));
 }
@@ -775,7 +852,7 @@ Consumed::Then NativeCodec::close_with_error(Connection& connection, std::uint64
   write_error(connection, request, error, detail, text);
   connection.set_close_code(close_code_of(error));
   // A browser that is still sending the frame would report a TCP reset instead of the close code.
-  return error == WireError::too_large && connection.framing != nullptr ? Then::linger : Then::close_after_flush;
+  return error == WireError::too_large && connection.framing() != nullptr ? Then::linger : Then::close_after_flush;
 }
 
 [[gnu::noinline]] void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error,
@@ -792,8 +869,9 @@ void NativeCodec::append_error(Connection& connection, std::uint64_t request, co
   append(output, FrameHeader{.length = length, .kind = FrameKind::error, .request = request, .key = seq});
   append(output, error);
   output.append(text);
+
   // The client may give this number to a frame with another kind and message.
-  if (waiting_json_ == std::pair(connection.route, request)) waiting_json_.reset();
+  if (waiting_json_ == std::pair(connection.route(), request)) waiting_json_.reset();
   if (request == 0) connection.set_close_code(close_code_of(error.code));
   metrics_.count_error(connection, error.code);
 }

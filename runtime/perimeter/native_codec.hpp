@@ -16,8 +16,8 @@
 #include <utility>
 
 #include "lockstep/wire.hpp"
+#include "runtime/authentication/authenticator.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
@@ -123,6 +123,8 @@ class NativeCodec final : public Codec, private StreamSink {
   [[nodiscard]] Then handle_unadmitted_key(Connection& connection, std::uint64_t request, Admission admission);
   [[nodiscard]] Answered send_keyed_reply(Connection& connection, ReplyFrame reply, std::span<const std::byte> payload);
   [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Authentication authenticate(Connection& connection, std::span<const std::byte> token);
+  [[nodiscard]] Then open_session(Connection& connection, const wire::Hello& hello, std::int64_t arrival_ns);
   [[nodiscard]] std::uint32_t supported_capabilities() const;
   [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
   void send_handshake(Connection& connection);

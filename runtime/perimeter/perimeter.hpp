@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The component that serves client connections. It decodes and validates requests, submits them to the sequencer and
-/// routes replies back to their connections.
+/// Serves the client connections of one thread. It polls the network and the executors' reply rings, and passes what it
+/// finds to each connection's codec.
 ///
 ///     requests:  Network ──▶ turns ──▶ TLS ──▶ framing ──▶ codec ──▶ Intake ──▶ sequencer
 ///     replies:   executors ──▶ codec ──▶ Outbox ──▶ Network
 ///
-/// Input and replies share one PollBudget. Input that does not fit waits, still undecoded, for its connection's turn.
+/// Input and replies share one PollBudget. Backpressure makes input wait, and never drops a sequenced request. Reply
+/// rings are always drained, so executors never wait for clients. Each policy has its own class:
 ///
-/// When the sequencer or an executor is full, connections are paused and later resumed in turn. Backpressure
-/// never drops a sequenced request. Reply rings are always drained, so executors never wait for clients.
-///
-/// A client must finish each frame, and read its replies, within a timeout. ClientShares limits the total resources of
-/// all clients. An idle connection stays open unless it is evicted at the connection limit.
+///     InputScheduler      whose input is next, and what the others wait for
+///     ClientShares        how clients share connections, memory and requests in flight
+///     FrameTimeouts       how long a client may take for a frame
+///     ConversionQueue     the large messages that another thread converts
+///     ConnectionCloser    the stages of closing
+///     PerimeterShutdown   the end of the thread, with SocketHandover for an upgrade
 ///
 /// Native-protocol clients use sessions that are stored in the journal, so hello and goodbye complete only when their
 /// journal records execute. Other protocols are added as a Codec, and have no such sessions (see frames.hpp).
@@ -26,26 +28,32 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
-#include <set>
+#include <span>
 #include <utility>
 #include <vector>
 
 #include "base/audit.hpp"
 #include "base/error.hpp"
+#include "runtime/authentication/authenticator.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/ipc_network.hpp"
-#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/client_shares.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/connection_closer.hpp"
+#include "runtime/perimeter/conversion_queue.hpp"
 #include "runtime/perimeter/forwarder.hpp"
+#include "runtime/perimeter/frame_timeouts.hpp"
+#include "runtime/perimeter/input_scheduler.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/perimeter_shutdown.hpp"
 #include "runtime/perimeter/poll_budget.hpp"
 #include "runtime/perimeter/rate_limiter.hpp"
+#include "runtime/perimeter/socket_handover.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
-#include "runtime/perimeter/turn_queue.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -95,16 +103,18 @@ class Perimeter final : public Agent {
 
   /// Starts a graceful shutdown: stops accepting and reading, waits for in-flight requests until `deadline_ns` (steady
   /// time), then sends goodbye and closes all connections.
-  void request_stop(std::int64_t deadline_ns);
+  void request_stop(std::int64_t deadline_ns) { shutdown_.request(deadline_ns); }
   /// Like request_stop(), but keeps sockets open, so that an upgrade can hand them to the new executable. Call
   /// take_sockets() after the thread has ended.
-  void request_handover(std::int64_t deadline_ns);
-  [[nodiscard]] ClientSockets take_sockets() { return std::move(kept_); }
+  void request_handover(std::int64_t deadline_ns) { shutdown_.request_handover(deadline_ns); }
+  [[nodiscard]] ClientSockets take_sockets() { return handover_.take_collected(); }
   /// Takes over the connections of the previous executable after an upgrade. Requests without a session wait until
   /// this node is the leader, but not beyond the monotonic time `leader_by_ns`. Call before do_work().
-  void inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns);
+  void inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns) {
+    handover_.inherit(std::move(connections), leader_by_ns);
+  }
   /// Returns true once shutdown has closed all connections.
-  [[nodiscard]] bool stopped() const { return stopped_.load(std::memory_order_acquire); }
+  [[nodiscard]] bool stopped() const { return shutdown_.is_stopped(); }
 
   [[nodiscard]] const PerimeterMetrics& metrics() const { return metrics_; }
 
@@ -115,14 +125,11 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool may_have_work() const override;
 
  private:
-  struct Message {
-    std::uint32_t type;
-    std::span<const std::byte> bytes;
-  };
-
   [[nodiscard]] io::Network& with_forwarder(io::Network& network) const {
     return forwarder_ != nullptr ? *forwarder_ : network;
   }
+
+  // The poll.
   [[nodiscard]] bool is_idle() const;
   [[nodiscard]] bool has_replies() const;
   int serve_events(std::span<const io::NetworkEvent> events);
@@ -131,70 +138,53 @@ class Perimeter final : public Agent {
   int work_off_backlog();
   int finish_poll();
   void update_deadline();
-  [[nodiscard]] bool follow_forwarder();
+
+  // Requests.
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
+  void resume_after_send(Connection& connection);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
+  void feed(Connection& connection, std::span<const std::byte> bytes);
+  void continue_after(Connection& connection, Consumed::Then then);
+  void await_input(Connection& connection);
+  void update_timeout(Connection& connection, bool has_finished_frame = false);
+  void judge_input(Connection& connection, std::size_t consumed_bytes);
+  void count_useless(Connection& connection, std::int64_t bytes);
+
+  // Input that needs turns.
+  [[nodiscard]] bool may_take_turn() const { return !budget_.is_spent() && !scheduler_.is_node_full(); }
+  [[nodiscard]] bool may_go_first(const Connection& connection) const {
+    return scheduler_.is_next_in_line(connection) && !budget_.is_spent();
+  }
   void take_in_turns(Connection& connection, std::span<const std::byte> bytes);
   int serve_turns();
+  int serve_capacity();
   void take_turn(Connection& connection);
   [[nodiscard]] std::size_t begin_turn(Connection& connection, std::span<const std::byte> bytes);
   void unwrap(Connection& connection, std::span<const std::byte> bytes);
-  [[nodiscard]] std::span<const std::byte> decrypt(Connection& connection, std::span<const std::byte> bytes);
-  void take_input(Connection& connection, std::span<const std::byte> bytes);
-  void estimate_wait(Connection& connection);
-  void feed(Connection& connection, std::span<const std::byte> bytes);
   [[nodiscard]] Consumed consume_in_turns(Connection& connection, std::span<const std::byte> bytes);
-  void await(Connection& connection, Consumed::Then then);
-  void await_input(Connection& connection);
-  void judge_input(Connection& connection, std::size_t consumed_bytes);
-  void count_useless(Connection& connection, std::int64_t bytes);
-  void keep_rest(Connection& connection, std::span<const std::byte> rest);
-  void hold(Connection& connection, Hold hold);
-  void change_hold(Connection& connection, Hold hold);
-  void update_pause(Connection& connection);
-  int retry_held();
-  int follow_conversions();
-  void update_frame_deadline(Connection& connection, bool restart);
+
+  // Replies.
   template <bool sends>
   int drain_replies();
   [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
-  [[nodiscard]] std::optional<Message> message_to_convert(const Connection& connection,
-                                                          std::span<const std::byte> frame) const;
-  [[nodiscard]] bool park(std::span<const std::byte> frame);
-  int serve_parked();
-  void unpark(Connection& connection);
-  void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  void deliver_other(Connection& connection, std::span<const std::byte> frame);
   void count_replies(Connection& connection, Codec::Answered answered);
   void resume_postponed(Connection& connection);
-  void close_after_replies(Connection& connection);
-  void close_after_flush(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
-  void finish_closing();
-  void close(Connection& connection);
-  void free_resources(Connection& connection);
-  void on_closed(Connection& connection, std::span<const std::byte> tls_error);
-  void release(Connection& connection);
-  void close_timed_out();
-  void limit_memory(Connection& connection);
-  void reclaim_memory();
-  void cut_off(Connection& connection);
-  void follow_leadership();
+  [[nodiscard]] bool queue_for_conversion(std::span<const std::byte> frame);
+  int follow_conversions();
+
+  // Changes of the node that affect its connections.
+  void follow_node();
+  [[nodiscard]] bool follow_forwarder();
   int follow_tokens();
   void expire(Connection& connection);
   void interrupt_all(Interruption why);
-  void step_stop();
-  [[nodiscard]] bool release_sockets();
-  void release_socket(Connection& connection);
   void adopt_inherited();
   void publish_holders();
   void audit();
-  [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
-  [[nodiscard]] bool may_take_turn() const { return !budget_.is_spent() && !has_queue(); }
-  [[nodiscard]] bool is_next_in_line(const Connection& connection) const {
-    return connection.hold == Hold::none && !connection.must_retry && turns_.empty() && may_take_turn();
-  }
 
-  Now now_;  ///< Time of the current poll iteration.
+  Now now_;  // Time of the current poll.
   std::unique_ptr<Forwarder> forwarder_;
   std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;
@@ -210,53 +200,29 @@ class Perimeter final : public Agent {
   RateLimiter rates_;
   CodecContext context_;
   NativeCodec native_;
-  std::vector<std::unique_ptr<Codec>> codecs_;  ///< The protocols other than the native one.
+  std::vector<std::unique_ptr<Codec>> codecs_;  // The protocols other than the native one.
   std::vector<Codec*> listeners_;
+
+  InputScheduler scheduler_{network_, intake_, shares_, metrics_.pauses_total, now_};
+  FrameTimeouts timeouts_{options_.frame_timeout_ns};
+  ConversionQueue conversions_{{connections_, shares_, scheduler_, subscriptions_, budget_, now_},
+                               options_.converts_on_threads};
+  ConnectionCloser closer_{{context_, connections_, shares_, scheduler_, timeouts_, conversions_, budget_, now_},
+                           {options_.max_output_bytes, options_.linger_ns, options_.frame_timeout_ns}};
+  SocketHandover handover_{{network_, listeners_, connections_, scheduler_, closer_, outbox_.buffers()}};
+  PerimeterShutdown shutdown_{{context_, connections_, shares_, closer_, handover_, forwarder_.get()}};
+
   std::vector<ByteRing*> replies_;
-  std::size_t next_ring_ = 0;    ///< The entry of replies_ to read first.
-  bool is_input_first_ = false;  ///< Replies have used the whole budget of the last poll.
-
-  // The connections with Hold::turn, Hold::capacity (oldest first) and Hold::rate (by Connection::limited_until_ns).
-  TurnQueue<Connection, &Connection::turn> turns_;
-  std::vector<Connection*> held_;
-  std::set<std::pair<std::int64_t, Connection*>> limited_;
-
-  TurnQueue<Connection, &Connection::turn> conversions_;  ///< The connections with Hold::conversion.
-  ConversionRunner request_runner_{options_.converts_on_threads};
-  RouteId converting_for_ = RouteId::none;  ///< The connection whose request is in request_runner_.
-  ConversionRunner reply_runner_{options_.converts_on_threads};
-  TurnQueue<Connection, &Connection::parked_turn> parked_;  ///< The connections with parked replies.
-  int polls_without_parked_ = 0;
-  std::size_t max_direct_bytes_ = Conversion::max_inline_bytes;  ///< Only a larger reply may have to be parked.
-  std::int64_t conversions_due_ns_ = INT64_MAX;                  ///< Monotonic time at which to poll the runners.
-
-  std::vector<Connection*> closing_;  ///< Connections that are flushing or lingering.
-  DeadlineList<&Connection::frame_deadline> frames_;
-  std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
+  std::size_t next_ring_ = 0;    // The entry of replies_ to read first.
+  bool is_input_first_ = false;  // Replies have used the whole budget of the last poll.
+  bool is_steady_ = false;       // The last poll has left nothing for the next one to do.
   std::int64_t deadline_ns_ = INT64_MAX;
   std::int64_t publish_holders_at_ns_ = 0;
-  bool is_steady_ = false;            ///< The last poll has left nothing for the next one to do.
-  std::int64_t suspended_at_ns_ = 0;  ///< Cluster time of the last poll before the latest suspension.
-  std::int64_t caught_up_at_ns_ = 0;  ///< Monotonic time by which the input of that period has been received.
+  AuditPacer audits_;
 
   // may_have_work() reads these fields, possibly on another thread. Relaxed, because Runner orders the accesses.
-  /// Intake::node_version() at the start of the last poll. It changes when the node pauses, resumes, steps down, or
-  /// sees the leader change.
-  std::atomic<std::uint64_t> seen_version_{0};
-  std::atomic<bool> is_blocked_{false};  ///< Input waits for queue space, an election or a ReadIndex round.
-
-  enum class Stop : std::uint8_t { no, awaiting_replies, closing };
-  Stop stop_ = Stop::no;
-  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Its release store publishes hands_over_.
-  std::atomic<bool> stopped_{false};
-
-  AuditPacer audits_;
-  bool hands_over_ = false;
-  ClientSockets kept_;
-  std::vector<KeptConnection> inherited_;
-  /// Just after an upgrade, requests without a session are held back until this node becomes the leader. This is the
-  /// deadline for that wait, or INT64_MAX if requests are not being held back.
-  std::int64_t leader_by_ns_ = INT64_MAX;
+  std::atomic<std::uint64_t> seen_version_{0};  // Intake::node_version() at the start of the last poll.
+  std::atomic<bool> is_blocked_{false};         // Input waits for queue space, an election or a ReadIndex round.
 };
 
 }  // namespace lockstep

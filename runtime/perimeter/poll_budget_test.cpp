@@ -40,25 +40,29 @@ struct SlowNode {
 };
 
 TEST_CASE("clients take turns, however many connections they have and however many addresses strangers have") {
-  TurnQueue<Connection, &Connection::turn> queue;
-  std::vector<Connection> many(100);
-  Connection single;
+  struct Entry {
+    TurnLink<Entry> turn;
+  };
+  TurnQueue<Entry, &Entry::turn> queue;
+  std::vector<Entry> many(100);
+  Entry single;
+  bool is_single_authenticated = false;
   SUBCASE("one client") {
-    for (Connection& each : many) queue.push(each, {1});
+    for (Entry& each : many) queue.push(each, {1});
   }
   SUBCASE("strangers") {
     for (std::size_t i = 0; i != many.size(); ++i) queue.push(many[i], {i});
-    single.authenticated = true;
+    is_single_authenticated = true;
   }
   CHECK(&queue.next() == many.data());
-  queue.push(single, {2, single.authenticated});
+  queue.push(single, {2, is_single_authenticated});
   for (std::size_t i = 1; i != 150; ++i) {
     queue.change_client();
     REQUIRE(&queue.next() == &single);
     queue.change_client();
     REQUIRE(&queue.next() == &many[i % many.size()]);
   }
-  for (Connection& each : many) queue.remove(each);
+  for (Entry& each : many) queue.remove(each);
   CHECK(&queue.next() == &single);
   queue.remove(single);
   CHECK(queue.empty());

@@ -47,10 +47,11 @@ void RateTable::forget_idle(std::int64_t now_ns) {
 }
 
 [[gnu::noinline]] std::uint32_t RateLimiter::count(Connection& connection, Field field, std::uint32_t per_second) {
-  if (connection.rate == nullptr || connection.rate->principal != connection.principal)
-    connection.rate = table_->find(connection.principal, connection.usage.source, now_.steady_ns);
-  if (connection.rate->is_exempt) return 0;
-  std::atomic<std::int64_t>& refilled_ns = (*connection.rate).*field;
+  if (connection.rate.usage_ == nullptr || connection.rate.usage_->principal != connection.identity.principal())
+    connection.rate.usage_ =
+        table_->find(connection.identity.principal(), connection.identity.origin().source, now_.steady_ns);
+  if (connection.rate.usage_->is_exempt) return 0;
+  std::atomic<std::int64_t>& refilled_ns = (*connection.rate.usage_).*field;
   for (std::int64_t before_ns = refilled_ns.load(std::memory_order_relaxed);;) {
     const std::int64_t after_ns = std::max(before_ns, now_.steady_ns) + cost_ns(per_second);
     // Another thread may have read the clock later than this one, so the excess needs an upper bound.
@@ -68,11 +69,11 @@ void RateLimiter::count_error(Connection& connection) const {
   constexpr std::int64_t error_ns = 1'000'000;
   constexpr std::int64_t burst_ns = 100 * error_ns;
   constexpr std::int64_t max_pause_ns = 1'000'000'000;
-  std::atomic<std::int64_t>& refilled_ns = connection.rate->errors_ns;
+  std::atomic<std::int64_t>& refilled_ns = connection.rate.usage_->errors_ns;
   const std::int64_t owed_ns = std::max<std::int64_t>(refilled_ns.load(std::memory_order_relaxed) - now_.steady_ns, 0);
   const std::int64_t pause_ns = std::min(owed_ns + error_ns - burst_ns, max_pause_ns);
   refilled_ns.store(now_.steady_ns + burst_ns + pause_ns, std::memory_order_relaxed);
-  if (pause_ns > 0) connection.limited_until_ns = now_.steady_ns + pause_ns;
+  if (pause_ns > 0) connection.rate.wait_until_ns_ = now_.steady_ns + pause_ns;
 }
 
 std::uint32_t RateLimiter::hellos_per_second() const {
@@ -85,11 +86,12 @@ std::uint32_t RateLimiter::count_hello(Connection& connection) {
 
 [[gnu::noinline]] void RateLimiter::refund_message(Connection& connection) {
   if (table_ != nullptr)
-    connection.rate->messages_ns.fetch_sub(cost_ns(table_->per_second()), std::memory_order_relaxed);
+    connection.rate.usage_->messages_ns.fetch_sub(cost_ns(table_->per_second()), std::memory_order_relaxed);
 }
 
 void RateLimiter::refund_hello(Connection& connection) {
-  if (table_ != nullptr) connection.rate->hellos_ns.fetch_sub(cost_ns(hellos_per_second()), std::memory_order_relaxed);
+  if (table_ != nullptr)
+    connection.rate.usage_->hellos_ns.fetch_sub(cost_ns(hellos_per_second()), std::memory_order_relaxed);
 }
 
 }  // namespace lockstep

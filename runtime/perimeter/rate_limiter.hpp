@@ -22,7 +22,7 @@
 
 namespace lockstep {
 
-struct Connection;
+class Connection;
 
 /// What one principal has used. Each time is the monotonic time at which the principal has its whole burst again. The
 /// atomics are relaxed, because they guard no data.
@@ -73,7 +73,7 @@ class RateLimiter {
   RateLimiter(std::shared_ptr<RateTable> table, const Now& now) : table_(std::move(table)), now_(now) {}
 
   /// Counts a request, query or subscription, and returns 0. If the principal is at its limit, counts nothing and
-  /// returns the time to wait in milliseconds, which is at most 1,000. It may then set Connection::limited_until_ns.
+  /// returns the time to wait in milliseconds, which is at most 1,000. It may then set ConnectionRate::wait_until_ns().
   [[nodiscard]] std::uint32_t count_message(Connection& connection) {
     if (table_ == nullptr) [[likely]]
       return 0;

@@ -19,8 +19,7 @@ std::shared_ptr<RateTable> table_of(std::uint32_t per_second, std::set<Principal
 
 Connection connection_of(Principal principal, std::uint64_t source = 0) {
   Connection connection;
-  connection.principal = principal;
-  connection.usage.source = source;
+  connection.identity = ClientIdentity({.source = source}, principal);
   return connection;
 }
 
@@ -53,7 +52,7 @@ TEST_CASE("principals and anonymous addresses have separate limits, and an exemp
   Connection reused = connection_of(anonymous, 1);
   CHECK(burst(limiter, reused) == 20);
   for (const auto& [principal, expected] : {std::pair(7UL, 20), {8UL, 20}, {9UL, 1000}, {7UL, 0}, {anonymous, 0}}) {
-    reused.principal = principal;
+    reused.identity = ClientIdentity(reused.identity.origin(), principal);
     CHECK(burst(limiter, reused) == expected);
   }
   Connection stranger = connection_of(anonymous, 2);
@@ -68,7 +67,7 @@ TEST_CASE("a reconnect does not reset the limit, and idle principals are forgott
     now.steady_ns += 10 * ms;
     for (const Principal each : {principal, std::max<Principal>(principal, 51) - 50}) {
       Connection connection = connection_of(each);
-      const bool is_new = each == principal && connection.rate == nullptr;
+      const bool is_new = each == principal && connection.rate.usage() == nullptr;
       if (limiter.count_message(connection) == 0) REQUIRE(is_new);
     }
   }

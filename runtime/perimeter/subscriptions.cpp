@@ -25,10 +25,10 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
                             .actor = request.actor,
                             .read = {request.position, request.principal, request.stream, request.start},
                             .credit_bytes = request.credit_bytes,
-                            .rate = connection.rate,
-                            .client = connection.client(),
-                            .is_reserved = connection.is_reserved(),
-                            .key = {connection.route, request.id},
+                            .rate = connection.rate.usage(),
+                            .client = connection.identity.key(),
+                            .is_reserved = connection.identity.is_reserved(),
+                            .key = {connection.route(), request.id},
                             .taker = shares_.client_of(connection)};
   if (const auto error = request.query ? copy_query(request, subscription) : check_stream(request)) return error;
   if (!application_.actor(request.actor.type)->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
@@ -37,9 +37,9 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
     metrics_.subscriptions_rejected_total.add();
     return error;
   }
-  const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, std::move(subscription));
+  const auto [entry, is_new] = all_.try_emplace({connection.route(), request.id}, std::move(subscription));
   if (!is_new) return wire::ErrorBody{malformed};
-  ++connection.subscriptions;
+  ++connection.subscriptions.count_;
   count(entry->second, 1);
   metrics_.subscriptions.set(all_.size());
   start_read(entry);
@@ -48,13 +48,13 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
 
 /// Returns the reason why the connection may not hold another subscription, if there is one.
 std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& connection) const {
-  const std::size_t used = connection.is_reserved() ? reserved_ : all_.size() - reserved_;
+  const std::size_t used = connection.identity.is_reserved() ? reserved_ : all_.size() - reserved_;
   const std::size_t unused = pool_size_ - std::min(used, pool_size_);
-  const auto held = held_.find(connection.client());
+  const auto held = held_.find(connection.identity.key());
   const bool has_its_share = held != held_.end() && held->second >= std::max<std::size_t>(4 * unused, min_per_client);
-  if (has_its_share || connection.subscriptions >= max_per_connection)
+  if (has_its_share || connection.subscriptions.count_ >= max_per_connection)
     return wire::ErrorBody{wire::WireError::overload};
-  const std::shared_ptr<RateUsage>& rate = connection.rate;
+  const std::shared_ptr<RateUsage>& rate = connection.rate.usage();
   if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
     return wire::ErrorBody{wire::WireError::rate_limited, 1000};
   return std::nullopt;
@@ -120,22 +120,21 @@ std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
 }
 
 void Subscriptions::add_credit(Connection& connection, std::uint64_t id, std::uint32_t bytes) {
-  const Entry entry = all_.find({connection.route, id});
-  connection.has_fault |= entry == all_.end();
-  if (entry == all_.end()) return;
+  const Entry entry = all_.find({connection.route(), id});
+  if (entry == all_.end()) return connection.useless.note_fault();
   entry->second.credit_bytes = std::min(entry->second.credit_bytes + bytes, unlimited_credit);
   schedule(entry);
 }
 
 void Subscriptions::close(Connection& connection, std::uint64_t id) {
-  const Entry entry = all_.find({connection.route, id});
-  connection.has_fault |= entry == all_.end();
-  if (entry != all_.end()) remove(entry);
+  const Entry entry = all_.find({connection.route(), id});
+  if (entry == all_.end()) return connection.useless.note_fault();
+  remove(entry);
 }
 
 void Subscriptions::close_all(const Connection& connection) {
-  for (Entry entry = all_.lower_bound({connection.route, 0});
-       entry != all_.end() && entry->first.first == connection.route;) {
+  for (Entry entry = all_.lower_bound({connection.route(), 0});
+       entry != all_.end() && entry->first.first == connection.route();) {
     entry->second.connection = nullptr;
     remove(entry++);
   }
@@ -154,23 +153,23 @@ void Subscriptions::remove(Entry entry) {
   all_.erase(entry);
   metrics_.subscriptions.set(all_.size());
   if (connection == nullptr) return;
-  --connection->subscriptions;
-  if (owes_output && connection->unsent_bytes() == 0) resume(*connection);  // Others may wait for that output.
+  --connection->subscriptions.count_;
+  if (owes_output && connection->output.unsent_bytes() == 0) resume(*connection);  // Others may wait for that output.
 }
 
 void Subscriptions::schedule(Entry entry) {
   const Subscription& subscription = entry->second;
   if (subscription.is_reading || subscription.credit_bytes <= 0) return;
-  if (subscription.connection->unsent_bytes() < subscriber_pause_bytes) return start_read(entry);
+  if (subscription.connection->output.unsent_bytes() < subscriber_pause_bytes) return start_read(entry);
   blocked_.insert(blocked_key(entry));
 }
 
 /// Repeats only as many discarded reads as the connection has room for. The send of their output resumes the others.
 [[gnu::noinline]] void Subscriptions::resume(const Connection& connection) {
-  std::size_t expected_bytes = connection.parked_bytes;
-  auto key = blocked_.lower_bound({connection.route, 0, 0});
-  while (key != blocked_.end() && key->route == connection.route && expected_bytes < subscriber_discard_bytes) {
-    const Entry entry = all_.find({connection.route, key->id});
+  std::size_t expected_bytes = connection.conversions.reply_bytes();
+  auto key = blocked_.lower_bound({connection.route(), 0, 0});
+  while (key != blocked_.end() && key->route == connection.route() && expected_bytes < subscriber_discard_bytes) {
+    const Entry entry = all_.find({connection.route(), key->id});
     ++key;
     expected_bytes += entry->second.discarded_bytes;
     start_read(entry);
@@ -199,7 +198,7 @@ bool Subscriptions::has_fallen_behind() {
   std::vector<Connection*> closing;
   for (Entry entry = all_.begin(); entry != all_.end();) {
     const Subscription& subscription = entry->second;
-    if (subscription.sink != nullptr && subscription.connection->hold != Hold::ignored &&
+    if (subscription.sink != nullptr && subscription.connection->takes_input() &&
         subscription.sink->write_end(*subscription.connection, entry->first.second, *unavailability()))
       closing.push_back(subscription.connection);
     remove(entry++);
@@ -239,13 +238,13 @@ bool Subscriptions::wants_events(const ReplyFrame& reply) const {
   const auto entry = all_.find({reply.route, reply.request});
   if (entry == all_.end() || entry->second.sink == nullptr) return false;
   const Connection& connection = *entry->second.connection;
-  return connection.hold != Hold::ignored && connection.unsent_bytes() < subscriber_discard_bytes;
+  return connection.takes_input() && connection.output.unsent_bytes() < subscriber_discard_bytes;
 }
 
 bool Subscriptions::discard_excess(const ReplyFrame& reply, std::size_t frame_bytes) {
   const Entry entry = all_.find({reply.route, reply.request});
   Subscription& subscription = entry->second;
-  if (subscription.connection->parked_bytes < subscriber_discard_bytes) return false;
+  if (subscription.connection->conversions.reply_bytes() < subscriber_discard_bytes) return false;
   subscription.is_reading = false;
   subscription.discarded_bytes = frame_bytes;
   blocked_.insert(blocked_key(entry));
@@ -259,11 +258,11 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
   Subscription& subscription = entry->second;
   subscription.is_reading = false;
   const auto& page = frame_at<StreamPage>(payload);
-  const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ignored;
+  const bool is_closed = subscription.sink == nullptr || !subscription.connection->takes_input();
   auto error = page.error != wire::WireError{} ? wire::ErrorBody{page.error, reply.detail} : unavailability();
   // End the subscription if the connection has since authenticated as another client (principal). Revoking the
   // credential that opened the subscription would otherwise no longer end it.
-  if (!is_closed && subscription.connection->principal != subscription.read.principal)
+  if (!is_closed && subscription.connection->identity.principal() != subscription.read.principal)
     error = {wire::WireError::forbidden};
   if (is_closed || error) {
     const bool must_close = !is_closed && subscription.sink->write_end(*subscription.connection, reply.request, *error);
@@ -271,7 +270,7 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
     return must_close;
   }
   const std::span<const std::byte> events = payload.subspan(sizeof page);
-  const bool has_room = subscription.connection->unsent_bytes() < subscriber_discard_bytes;
+  const bool has_room = subscription.connection->output.unsent_bytes() < subscriber_discard_bytes;
   subscription.discarded_bytes = has_room ? 0 : events.size();
   if (subscription.discarded_bytes == 0) {
     write_notice(entry, page, events);
@@ -317,8 +316,7 @@ void Subscriptions::write_notice(Entry entry, const StreamPage& page, std::span<
   subscription.heartbeat_ns = now_ns_ + stream_wait_ns / 2;
   subscription.sent_bytes += events.size();
   // Count output as activity. A subscriber rarely sends anything, and would otherwise be evicted as idle.
-  ++connection.usage.uses;
-  connection.usage.last_use_ns = now_ns_;
+  connection.usage.note_use(now_ns_);
   if (page.kind == StreamItemKind::gap) metrics_.stream_gaps_total.add();
   if (has_notice || events.empty())
     subscription.sink->write_item(connection, id, {has_notice ? page.start : page.end, page.kind}, 0, {});
@@ -328,17 +326,17 @@ void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<
   Subscription& subscription = entry->second;
   Connection& connection = *subscription.connection;
   // A sink may expand the events many times. Those that do not fit the output or the budget are read again later.
-  const std::size_t max_unsent_bytes = connection.unsent_bytes() + subscriber_discard_bytes;
+  const std::size_t max_unsent_bytes = connection.output.unsent_bytes() + subscriber_discard_bytes;
   StreamPosition written = page.start;
   // Only the first event of a page can be converted on another thread.
   const auto needs_conversion = [&](const PageEvent& event) {
     return event.length > Conversion::max_inline_bytes && &event != &frame_at<PageEvent>(events) &&
-           connection.codec->converts_replies(connection);
+           connection.codec().converts_replies(connection);
   };
   bool has_stopped = false;
   for_each_page_event(events, [&](const PageEvent& event) {
-    has_stopped =
-        has_stopped || connection.unsent_bytes() >= max_unsent_bytes || budget_.is_spent() || needs_conversion(event);
+    has_stopped = has_stopped || connection.output.unsent_bytes() >= max_unsent_bytes || budget_.is_spent() ||
+                  needs_conversion(event);
     if (has_stopped) {
       subscription.read.position = written;
       return;

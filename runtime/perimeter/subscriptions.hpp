@@ -26,11 +26,11 @@
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/core/turn_queue.hpp"
 #include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/poll_budget.hpp"
-#include "runtime/perimeter/turn_queue.hpp"
 
 namespace lockstep {
 
@@ -110,8 +110,8 @@ class Subscriptions {
   void resume(const Connection& connection);
   /// Returns false if deliver() would discard the events of this reply.
   [[nodiscard]] bool wants_events(const ReplyFrame& reply) const;
-  /// Discards a page whose events are wanted, if its connection has too many parked replies. Returns true if it has.
-  /// resume() reads the events again.
+  /// Discards a page whose events are wanted, if its connection has too many replies that wait for a conversion.
+  /// Returns true if it has. resume() reads the events again.
   [[nodiscard]] bool discard_excess(const ReplyFrame& reply, std::size_t frame_bytes);
   /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns);

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/json_text.hpp"
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/signed_token.hpp"
 
 namespace lockstep::testing {
 

@@ -61,7 +61,7 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
   add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
       &M::orphans_total);
   add(Kind::counter, "lockstep_connection_pauses_total", "Times a connection was paused for backpressure.",
-      &M::holds_total);
+      &M::pauses_total);
 }
 
 void add_rejection_samples(Perimeters perimeters, std::vector<Sample>& all) {

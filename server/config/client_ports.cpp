@@ -11,7 +11,6 @@
 #include "base/text.hpp"
 #include "lockstep/resp.hpp"
 #include "runtime/io/sockets.hpp"
-#include "runtime/perimeter/authenticator.hpp"
 
 namespace lockstep {
 namespace {

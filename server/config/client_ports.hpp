@@ -10,8 +10,9 @@
 #include "base/metrics.hpp"
 #include "protocols/http/browser_policy.hpp"
 #include "protocols/http/http_codec.hpp"
+#include "runtime/authentication/client_access.hpp"
+#include "runtime/authentication/token_verifier.hpp"
 #include "runtime/core/leadership.hpp"
-#include "runtime/perimeter/authenticator.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {

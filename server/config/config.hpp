@@ -23,10 +23,10 @@
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "journal/write/durability.hpp"
+#include "runtime/authentication/signed_token.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/sockets.hpp"
-#include "runtime/perimeter/signed_token.hpp"
 
 namespace lockstep {
 

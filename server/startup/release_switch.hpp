@@ -11,7 +11,7 @@
 #include "journal/format/hard_state.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay_start.hpp"
-#include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {

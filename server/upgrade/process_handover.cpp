@@ -36,19 +36,21 @@ nlohmann::json publish_sockets(const ClientSockets& sockets) {
                                    {"input", each.input},
                                    {"protocol", each.protocol},
                                    {"state", each.state},
-                                   {"credential", each.credential},
-                                   {"principal", each.principal},
-                                   {"token_expiry_ns", each.token_expiry_ns}});
+                                   {"credential", each.identity.credential},
+                                   {"principal", each.identity.principal},
+                                   {"token_expiry_ns", each.identity.token_expiry_ns}});
   return page;
 }
 
 ClientSockets receive_sockets(const nlohmann::json& page) {
   ClientSockets sockets;
   for (const auto& each : page.at("listeners")) sockets.listeners.push_back(inherit_descriptor(each.get<int>()));
-  for (const auto& each : page.at("connections"))
+  for (const auto& each : page.at("connections")) {
+    const SavedIdentity identity{each.value("credential", ""), each.value("principal", anonymous),
+                                 each.value("token_expiry_ns", std::int64_t{0})};
     sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
-                                   each.value("protocol", ""), each.value("state", ""), each.value("credential", ""),
-                                   each.value("principal", anonymous), each.value("token_expiry_ns", std::int64_t{0})});
+                                   each.value("protocol", ""), each.value("state", ""), identity});
+  }
   return sockets;
 }
 

@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"
 #include "server/config/config.hpp"
 

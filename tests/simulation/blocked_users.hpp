@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/json_text.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 

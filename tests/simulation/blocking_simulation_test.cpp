@@ -10,7 +10,7 @@
 #include "base/text_file.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/authentication/authenticator.hpp"
 #include "tests/simulation/blocked_users.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"

@@ -19,7 +19,7 @@
 #include "base/json_text.hpp"
 #include "base/openssl_support.hpp"
 #include "base/text.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
 #include "tools/cli/member_discovery.hpp"

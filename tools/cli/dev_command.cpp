@@ -10,7 +10,7 @@
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/signed_token.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/example_request.hpp"

@@ -17,7 +17,7 @@
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "server/admin/admin_access.hpp"
 
 namespace lockstep {

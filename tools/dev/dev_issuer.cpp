@@ -15,8 +15,8 @@
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/credentials_file.hpp"
+#include "runtime/authentication/signed_token.hpp"
 #include "tools/dev/dev_cluster.hpp"
 
 namespace lockstep {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/key_refresher.hpp"
+#include "runtime/authentication/key_refresher.hpp"
 
 #include "base/log.hpp"
 

@@ -11,6 +11,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 
 namespace lockstep {
 
@@ -30,8 +31,9 @@ struct TurnLink {
   [[nodiscard]] bool is_queued() const { return next != nullptr; }
 };
 
-/// An entry must keep its address while it is queued.
-template <class Entry, TurnLink<Entry> Entry::* link>
+/// `link_of` is a member or a function that gives an entry's TurnLink. An entry must keep its address while it is
+/// queued.
+template <class Entry, auto link_of>
 class TurnQueue {
  public:
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -42,14 +44,14 @@ class TurnQueue {
     const std::uint32_t index = first + static_cast<std::uint32_t>(taker.hash % clients_per_group);
     Client& client = clients_[index];
     if (client.current == nullptr) link_last(groups_[index / clients_per_group], client, &Client::turn);
-    link_last(client.current, entry, link);
-    (entry.*link).client = index;
+    link_last(client.current, entry, link_of);
+    std::invoke(link_of, entry).client = index;
     ++size_;
   }
   void remove(Entry& entry) {
-    const std::uint32_t index = (entry.*link).client;
+    const std::uint32_t index = std::invoke(link_of, entry).client;
     Client& client = clients_[index];
-    unlink(client.current, entry, link);
+    unlink(client.current, entry, link_of);
     if (client.current == nullptr) unlink(groups_[index / clients_per_group], client, &Client::turn);
     --size_;
   }
@@ -63,7 +65,7 @@ class TurnQueue {
   /// Returns front(), and moves it behind the other entries of its client.
   Entry& next() {
     Entry& entry = front();
-    served_->current = (entry.*link).next;
+    served_->current = std::invoke(link_of, entry).next;
     return entry;
   }
   /// Moves the current client to the back if it has had a turn, and goes on with the other group.
@@ -81,19 +83,19 @@ class TurnQueue {
 
   // These two functions change the circular list that starts at `first`.
   template <class Item>
-  static void link_last(Item*& first, Item& item, TurnLink<Item> Item::* place) {
-    TurnLink<Item>& own = item.*place;
-    own = first != nullptr ? TurnLink<Item>{(first->*place).previous, first} : TurnLink<Item>{&item, &item};
-    (own.previous->*place).next = &item;
-    (own.next->*place).previous = &item;
+  static void link_last(Item*& first, Item& item, auto place) {
+    TurnLink<Item>& own = std::invoke(place, item);
+    own = first != nullptr ? TurnLink<Item>{std::invoke(place, *first).previous, first} : TurnLink<Item>{&item, &item};
+    std::invoke(place, *own.previous).next = &item;
+    std::invoke(place, *own.next).previous = &item;
     if (first == nullptr) first = &item;
   }
   template <class Item>
-  static void unlink(Item*& first, Item& item, TurnLink<Item> Item::* place) {
-    TurnLink<Item>& own = item.*place;
+  static void unlink(Item*& first, Item& item, auto place) {
+    TurnLink<Item>& own = std::invoke(place, item);
     if (first == &item) first = own.next != &item ? own.next : nullptr;
-    (own.previous->*place).next = own.next;
-    (own.next->*place).previous = own.previous;
+    std::invoke(place, *own.previous).next = own.next;
+    std::invoke(place, *own.next).previous = own.previous;
     own = {};
   }
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/token_verifier.hpp"
+#include "runtime/authentication/token_verifier.hpp"
 
 #include <cstring>
 #include <span>
 
 #include "lockstep/detail/assert.hpp"
-#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/authentication/client_access.hpp"
 
 namespace lockstep {
 
@@ -50,26 +50,26 @@ bool TokenVerifier::may_have_work() const {
   return std::ranges::any_of(channels_, [](const TokenChannel& channel) { return channel.tokens.has_frames(); });
 }
 
-std::optional<VerifiedToken> TokenQueue::verify(Connection& connection, std::string_view token) {
-  if (const auto known = attempts_.find(connection.usage.serial); known != attempts_.end()) {
+std::optional<VerifiedToken> TokenQueue::verify(ClientIdentity& client, std::string_view token) {
+  if (const auto known = attempts_.find(client.origin().serial); known != attempts_.end()) {
     if (!known->second.result) return std::nullopt;
     const Attempt finished = std::move(attempts_.extract(known).mapped());
     if (finished.token == token) return finished.result;
   }
 
-  const auto added = attempts_.emplace(connection.usage.serial, Attempt{&connection, std::string(token)}).first;
-  waiting_.push(added->second, {.hash = connection.usage.source});
+  const auto added = attempts_.emplace(client.origin().serial, Attempt{&client, std::string(token)}).first;
+  waiting_.push(added->second, {.hash = client.origin().source});
   return std::nullopt;
 }
 
-void TokenQueue::forget(const Connection& connection) {
-  const auto attempt = attempts_.find(connection.usage.serial);
+void TokenQueue::forget(const ClientIdentity& client) {
+  const auto attempt = attempts_.find(client.origin().serial);
   if (attempt == attempts_.end()) return;
   if (attempt->second.turn.is_queued()) waiting_.remove(attempt->second);
   attempts_.erase(attempt);
 }
 
-Connection* TokenQueue::next_verified() {
+ClientIdentity* TokenQueue::next_verified() {
   for (auto frame = channel_.results.peek(); !frame.empty(); frame = channel_.results.peek()) {
     TokenChannel::Result result;
     std::memcpy(&result, frame.data(), sizeof result);
@@ -79,7 +79,7 @@ Connection* TokenQueue::next_verified() {
     const auto attempt = attempts_.find(result.serial);
     if (attempt == attempts_.end()) continue;
     attempt->second.result = result.token;
-    return attempt->second.connection;
+    return attempt->second.client;
   }
   return nullptr;
 }
@@ -91,7 +91,7 @@ int TokenQueue::submit() {
     Attempt& attempt = waiting_.front();
     waiting_.remove(attempt);
 
-    const std::uint64_t serial = attempt.connection->usage.serial;
+    const std::uint64_t serial = attempt.client->origin().serial;
     const std::string& token = attempt.token;
     const std::span<std::byte> space = channel_.tokens.claim(sizeof serial + token.size());
     LOCKSTEP_ASSERT(!space.empty(), "the ring must have room for each outstanding token");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/signed_token.hpp"
 
 #include <doctest/doctest.h>
 #include <openssl/evp.h>

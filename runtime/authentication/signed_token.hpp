@@ -29,7 +29,7 @@
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/siphash.hpp"
-#include "runtime/perimeter/authentication.hpp"
+#include "runtime/authentication/authentication.hpp"
 
 namespace lockstep {
 

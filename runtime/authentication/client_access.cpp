@@ -1,20 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/authentication/client_access.hpp"
 
 #include <fmt/format.h>
-#include <openssl/crypto.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <bit>
 #include <thread>
 #include <utility>
 
 #include "base/json_writer.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 
 namespace lockstep {
 namespace {
@@ -247,149 +246,6 @@ void ClientAccess::watch(File& file) {
     log(LogLevel::info, "node", "{} now lists {}", file.path, *loaded);
   else if (is_new)
     log(LogLevel::error, "node", "reload failed, so the previous credentials stay in use: {}", loaded.error().message);
-}
-
-Authenticator::Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens,
-                             const BlockedPrincipals* blocked)
-    : sockets_(sockets), access_(access) {
-  if (access == nullptr) return;
-  LOCKSTEP_ASSERT(access->has_jwks() == (tokens != nullptr), "a node with a JWKS file must have a token verifier");
-  if (access->tls()) tls_.emplace(sockets, *access->tls());
-  if (tokens != nullptr) tokens_.emplace(*tokens);
-  follow_credentials();
-  if (has_credentials()) blocks_ = blocked;
-}
-
-void Authenticator::admit(Connection& connection, bool is_local) const {
-  connection.tls = tls_ && !is_local ? TlsState::handshaking : TlsState::off;
-  connection.authenticated = connection.tls == TlsState::off && allows_anonymous();
-}
-
-void Authenticator::finish_handshake(Connection& connection) {
-  connection.tls = TlsState::established;
-  if (const std::string der = tls_->peer_certificate(connection.id); !der.empty())
-    connection.certificate = certificate_id(der);
-  identify(connection, connection.certificate);
-}
-
-Authentication Authenticator::authenticate(Connection& connection, std::string_view token) {
-  if (connection.authenticated && token.size() == connection.token.size() &&
-      (token.empty() ? connection.credential == connection.certificate
-                     : CRYPTO_memcmp(token.data(), connection.token.data(), token.size()) == 0))
-    return Authentication::accepted;
-  // A native-protocol connection may not change its credential after the handshake. Otherwise its subscriptions would
-  // survive the revocation of the credential that opened them.
-  if (connection.handshake_done) return Authentication::unknown_credential;
-  Authentication outcome = identify(connection, token.empty() ? connection.certificate : token_id(token));
-  if (outcome == Authentication::unknown_credential) outcome = verify(connection, token);
-  if (outcome == Authentication::accepted) connection.token = token;
-  return outcome;
-}
-
-/// Accepts a credential of the credentials file (Credential::id), or "" for none.
-Authentication Authenticator::identify(Connection& connection, const std::string& credential) {
-  const std::optional<Principal> principal = find(credential);
-  if (!principal) return Authentication::unknown_credential;
-  if (is_blocked(*principal)) return Authentication::blocked;
-  connection.authenticated = true;
-  connection.principal = *principal;
-  connection.credential = credential;
-  set_expiry(connection, 0);
-  return Authentication::accepted;
-}
-
-Authentication Authenticator::verify(Connection& connection, std::string_view token) {
-  if (!tokens_ || !token.contains('.')) return Authentication::unknown_credential;
-  if (token.size() > max_signed_token_bytes) return Authentication::malformed_token;
-  const std::optional<VerifiedToken> verified = tokens_->verify(connection, token);
-  if (!verified) return Authentication::pending;
-  if (verified->outcome != Authentication::accepted) return verified->outcome;
-  return accept_signed(connection, {verified->key.data(), verified->key.size()}, verified->principal,
-                       verified->expiry_ns);
-}
-
-/// Accepts a token that was valid earlier, unless it has expired or its key was removed since then.
-Authentication Authenticator::accept_signed(Connection& connection, std::string_view key, Principal principal,
-                                            std::int64_t expiry_ns) {
-  if (!tokens_ || !table_->has_key(key)) return Authentication::removed_key;
-  if (expiry_ns <= token_time_ns_) return Authentication::expired;
-  if (is_blocked(principal)) return Authentication::blocked;
-  connection.authenticated = true;
-  connection.principal = principal;
-  connection.credential = key;
-  set_expiry(connection, expiry_ns);
-  return Authentication::accepted;
-}
-
-bool Authenticator::restore(Connection& connection, const KeptConnection& kept) {
-  if (kept.token_expiry_ns != 0)
-    return accept_signed(connection, kept.credential, kept.principal, kept.token_expiry_ns) == Authentication::accepted;
-  return kept.credential.empty() || identify(connection, kept.credential) == Authentication::accepted;
-}
-
-void Authenticator::sign_out(Connection& connection) {
-  connection.authenticated = false;
-  connection.credential.clear();
-  connection.token.clear();
-  set_expiry(connection, 0);
-}
-
-void Authenticator::forget(Connection& connection) {
-  set_expiry(connection, 0);
-  if (tokens_) tokens_->forget(connection);
-}
-
-void Authenticator::set_expiry(Connection& connection, std::int64_t expiry_ns) {
-  if (connection.token_expiry_ns != 0) expiries_.erase({connection.token_expiry_ns, connection.usage.serial});
-  connection.token_expiry_ns = expiry_ns;
-  if (expiry_ns != 0) expiries_.emplace(std::pair(expiry_ns, connection.usage.serial), &connection);
-}
-
-Connection* Authenticator::next_expired(const Now& now) {
-  token_time_ns_ = tokens_->time_ns(now);
-  return !expiries_.empty() && expiries_.begin()->first.first <= token_time_ns_ ? expiries_.begin()->second : nullptr;
-}
-
-/// Returns the time until the thread must poll for the sake of signed tokens, which is at most check_interval_ns.
-std::int64_t Authenticator::token_wait_ns(const Now& now) const {
-  if (tokens_->can_submit()) return 0;
-  if (expiries_.empty()) return check_interval_ns;
-  return std::clamp<std::int64_t>(expiries_.begin()->first.first - tokens_->time_ns(now), 0, check_interval_ns);
-}
-
-std::optional<Principal> Authenticator::find(const std::string& credential) const {
-  if (credential.empty() && allows_anonymous()) return anonymous;
-  if (table_ == nullptr) return std::nullopt;
-  const auto found = table_->principals.find(credential);
-  return found == table_->principals.end() ? std::nullopt : std::optional(found->second);
-}
-
-bool Authenticator::is_revoked(const Connection& connection) const {
-  if (connection.token_expiry_ns != 0) return !table_->has_key(connection.credential);
-  return connection.authenticated && find(connection.credential) != connection.principal;
-}
-
-bool Authenticator::follow_credentials() {
-  if (access_ == nullptr || access_->is_current(table_.get())) return false;
-  table_ = access_->table();
-  // Certificate requests are never turned off again, even if the file no longer lists any certificate. Otherwise a
-  // client with a revoked certificate would not be asked for it, and could be admitted as anonymous.
-  if (tls_ && table_->has_certificates) tls_->request_certificates();
-  return true;
-}
-
-void Authenticator::follow_blocks() {
-  blocked_version_ = blocks_->version();
-  blocked_ = blocks_->list();
-}
-
-bool Authenticator::is_blocked(Principal principal) const {
-  return std::ranges::binary_search(blocked_, principal);
-}
-
-std::uint64_t session_verifier(Principal principal, std::uint64_t secret) {
-  const std::uint64_t input[] = {principal, secret};
-  return std::bit_cast<std::array<std::uint64_t, 4>>(sha256({reinterpret_cast<const char*>(input), sizeof input}))[0];
 }
 
 }  // namespace lockstep

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/signed_token.hpp"
 
 #include <fmt/format.h>
 #include <jansson.h>
@@ -27,7 +27,7 @@ extern "C" {
 
 #include "base/text.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 
 namespace lockstep {
 namespace {

@@ -21,10 +21,10 @@
 #include <utility>
 
 #include "base/metrics.hpp"
+#include "runtime/authentication/client_identity.hpp"
+#include "runtime/authentication/signed_token.hpp"
 #include "runtime/core/agent.hpp"
-#include "runtime/perimeter/connection.hpp"
-#include "runtime/perimeter/signed_token.hpp"
-#include "runtime/perimeter/turn_queue.hpp"
+#include "runtime/core/turn_queue.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -39,8 +39,7 @@ struct TokenChannel {
     VerifiedToken token;
   };
 
-  ByteRing tokens{2 * max_outstanding *
-                  max_signed_token_bytes};  ///< Each frame is a ConnectionUsage::serial and a token.
+  ByteRing tokens{2 * max_outstanding * max_signed_token_bytes};  ///< Each frame is a ClientOrigin::serial and a token.
   ByteRing results{4 * max_outstanding * sizeof(Result)};
   /// The verifier's time minus the monotonic time, at its latest poll. Relaxed, because it publishes no other data.
   std::atomic<std::int64_t> time_offset_ns = 0;
@@ -87,12 +86,12 @@ class TokenQueue {
 
   /// Returns the result for this connection and token, once. If there is none yet, queues the token. The token must
   /// have at most max_signed_token_bytes.
-  [[nodiscard]] std::optional<VerifiedToken> verify(Connection& connection, std::string_view token);
-  /// Discards the connection's token or result. Call before ClientShares::remove().
-  void forget(const Connection& connection);
+  [[nodiscard]] std::optional<VerifiedToken> verify(ClientIdentity& client, std::string_view token);
+  /// Discards the connection's token or result.
+  void forget(const ClientIdentity& client);
 
   /// Returns a connection whose result has just arrived, or null.
-  [[nodiscard]] Connection* next_verified();
+  [[nodiscard]] ClientIdentity* next_verified();
   /// Passes queued tokens to the verifier, and returns their number.
   int submit();
   [[nodiscard]] bool can_submit() const { return !waiting_.empty() && outstanding_ != TokenChannel::max_outstanding; }
@@ -105,14 +104,14 @@ class TokenQueue {
 
  private:
   struct Attempt {
-    Connection* connection;
+    ClientIdentity* client;
     std::string token;
     std::optional<VerifiedToken> result = {};
     TurnLink<Attempt> turn = {};
   };
 
   TokenChannel& channel_;
-  std::map<std::uint64_t, Attempt> attempts_;   ///< By ConnectionUsage::serial.
+  std::map<std::uint64_t, Attempt> attempts_;   ///< By ClientOrigin::serial.
   TurnQueue<Attempt, &Attempt::turn> waiting_;  ///< The attempts that have not been submitted.
   std::size_t outstanding_ = 0;
 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/token_verifier.hpp"
+#include "runtime/authentication/token_verifier.hpp"
 
 #include <doctest/doctest.h>
 
@@ -9,7 +9,7 @@
 #include "base/testing/skip.hpp"
 #include "base/text_file.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "runtime/testing/token_issuer.hpp"
 
@@ -175,14 +175,14 @@ TEST_CASE("a flood of tokens from one address delays another address by only a f
   if (!require_signed_tokens()) return report_skip("the build has no libjose");
   SigningNode it;
   TokenQueue queue(it.verifier.add_channel(0));
-  std::vector<Connection> connections(200);
+  std::vector<ClientIdentity> connections(200);
   const std::string largest(max_signed_token_bytes, '.');
   for (std::size_t i = 0; i != connections.size(); ++i) {
-    connections[i].usage = {.serial = i + 1, .source = i + 1 == connections.size() ? 1U : 2U};
+    connections[i] = ClientIdentity({.serial = i + 1, .source = i + 1 == connections.size() ? 1U : 2U});
     CHECK_FALSE(queue.verify(connections[i], largest));
     queue.submit();
   }
-  std::vector<Connection*> order;
+  std::vector<ClientIdentity*> order;
   for (; it.poll_verifier() != 0; queue.submit()) order.push_back(queue.next_verified());
   REQUIRE(order.size() == connections.size());
   CHECK(order[TokenChannel::max_outstanding] == &connections.back());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/authentication/authenticator.hpp"
 
 #include <doctest/doctest.h>
 
@@ -7,7 +7,7 @@
 #include <fstream>
 
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::authenticator_test {

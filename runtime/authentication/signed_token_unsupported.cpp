@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Replaces signed_token.cpp in a build without libjose.
-#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/authentication/signed_token.hpp"
 
 namespace lockstep {
 

@@ -258,7 +258,7 @@ class Restorer {
     position_.index += 1;
     position_.chain = cluster_id;
     for (const auto& [session, saved] : execution.sessions()) execution.executor(0).get().sessions().close(session);
-    execution.host(0).get().renew_streams(position_.index);
+    execution.host(0).get().actors().renew_streams(position_.index);
     // The restored node must not repeat the changes whose rebuild differs.
     if (break_.exists() || uses_kept_objects_) execution.host(0).get().hosted().run_break();
     PosixDisk disk;

@@ -104,6 +104,7 @@ runtime_cold_sources = files(
   'executor/diagnostics/actor_metrics.cpp',
   'executor/diagnostics/trap_reporter.cpp',
   'executor/executor_handle.cpp',
+  'executor/handlers/handler_retries.cpp',
   'executor/host_handle.cpp',
   'executor/hosted/aside_saver.cpp',
   'executor/hosted/hosted_objects.cpp',
@@ -137,9 +138,13 @@ runtime_cold_sources += files(jose_dep.found() ? 'authentication/signed_token.cp
 # These files run for every message. They are always compiled as one unit, so that the compiler can inline across them.
 execution_sources = files(
   'executor/actor_host.cpp',
+  'executor/actor_store.cpp',
   'executor/diagnostics/evidence_recorder.cpp',
   'executor/effect_router.cpp',
   'executor/executor.cpp',
+  'executor/handlers/due_timers.cpp',
+  'executor/handlers/handler_runner.cpp',
+  'executor/handlers/transaction_runner.cpp',
   'executor/indexes/derived_state.cpp',
   'executor/messages/actor_messages.cpp',
   'executor/messages/backlog.cpp',

@@ -78,7 +78,7 @@ Result<void> InlineReplayer::restore(const SavedState& saved) {
   for (const auto& [shard, address, image] : saved.actors) {
     GrowingBuffer buffer(image.size());
     std::ranges::copy(image, buffer.data());
-    LOCKSTEP_TRY(executor.host().restore_actor(shard, address, image.size(), std::move(buffer)));
+    LOCKSTEP_TRY(restore_actor(executor.host(), shard, address, image.size(), std::move(buffer)));
   }
   last_ = batch_at(saved.position);
   executor.resume(saved.position);

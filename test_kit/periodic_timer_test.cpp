@@ -7,6 +7,7 @@
 #include "lockstep/test_kit.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/snapshots/snapshot_load.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
@@ -123,7 +124,7 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
     GrowingBuffer copy(image.size());
     std::ranges::copy(image, copy.data());
     InlineReplayer restored(app, journal.genesis(), options);
-    REQUIRE(restored.host(0).get().restore_actor(0, ticker, image.size(), std::move(copy)));
+    REQUIRE(restore_actor(restored.host(0).get(), 0, ticker, image.size(), std::move(copy)));
     restored.all_executors()[0]->resume(position_after(*journal.batch(2).header));
     restored.run(journal.batch(3));
     return restored.next_due_ns();

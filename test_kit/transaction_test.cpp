@@ -371,7 +371,7 @@ struct Nodes final : Simulation::Listener {
       for (std::uint32_t index = 0; index < memory.arena_count(); ++index)
         all[memory.owner_of(index)].assign(memory.image(index).begin(), memory.image(index).end());
     }
-    CHECK(host.get().derived().index_entries().size() == all.size());
+    CHECK(host.get().actors().derived().index_entries().size() == all.size());
     return all;
   }
 

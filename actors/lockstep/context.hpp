@@ -356,6 +356,8 @@ class Context {
 
  private:
   friend class ActorHost;
+  friend class HandlerRunner;
+  friend class TransactionRunner;
   friend class Transaction;
   template <class>
   friend class Hosted;

@@ -79,8 +79,8 @@ COMPONENTS = {
     "allocator": r"Arena::",
     "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|venue|firm|wallets)::|detail::handle"
     r"|Hosted|Lookahead|^ledger::",
-    "dispatch": r"Executor|Actor(Host|Metrics|Step)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"
-    r"|InvocationMonitor",
+    "dispatch": r"Executor|Actor(Host|Metrics|Step|Store)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"
+    r"|InvocationMonitor|(Handler|Transaction)Runner",
 }
 OTHER = "other"
 REPORTED = [*list(COMPONENTS)[1:], OTHER]

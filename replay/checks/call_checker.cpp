@@ -172,8 +172,7 @@ const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
   site.is_exempt = is_allocator_library(object);
   for (const SourceFrame& frame : symbolizer_->frames(address)) {
     // Without debug information, ActorHost may have been inlined into Executor and have no frame.
-    site.is_host = frame.function.contains("lockstep::ActorHost::") ||
-                   frame.function.contains("lockstep::Executor::") ||
+    site.is_host = names_host_function(frame.function) || frame.function.contains("lockstep::Executor::") ||
                    frame.function.contains("lockstep::QueryServer::");
     if (site.is_host) break;
     const std::string name = qualified_name(frame.function);

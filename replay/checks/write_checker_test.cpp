@@ -203,7 +203,7 @@ struct Unchecked {
     const CurrentArena current = host.enter_thread();
     const Delivery request{
         .target = address, .message_type = message_id<Do>, .payload = builder.encode<Do>(throws, 0U, 0U, what)};
-    return trap_of(host.deliver<Path::general>({.id = {1, 0, 1}}, request, host.shard_of(address)));
+    return trap_of(host.deliver<Path::general>({.id = {1, 0, 1}}, request, host.actors().shard_of(address)));
   }
   TrapKind look(std::uint32_t what) {
     return replayer.query_server(0)
@@ -212,7 +212,7 @@ struct Unchecked {
         .trap;
   }
   std::vector<std::byte> image() {
-    const auto bytes = host.find(address)->arena->image();
+    const auto bytes = host.actors().find(address)->arena->image();
     return {bytes.begin(), bytes.end()};
   }
   static TrapKind trap_of(std::span<const std::byte> effects) {

@@ -32,7 +32,7 @@ LazySnapshot::LazySnapshot(StoredActors actors, StructureCheck structure, Execut
   }
   std::ranges::sort(by_deadline_, std::greater{}, &SnapshotWakeup::deadline_ns);
   std::ranges::sort(by_session_, {}, &SnapshotWakeup::session);
-  for (const auto& executor : execution.all_executors()) executor->host().load_from(*this);
+  for (const auto& executor : execution.all_executors()) executor->host().actors().load_from(*this);
 }
 
 LazySnapshot::Place LazySnapshot::place_in(std::uint32_t shard, std::uint64_t index) const {
@@ -98,7 +98,7 @@ Result<void> LazySnapshot::read_into_host(std::size_t entry) {
   LOCKSTEP_TRY(structure_.check(arena, image));
   const auto [host, shard, index] = place_of(entry);
   auto loaded =
-      host.get().load_actor(shard, index, {arena.actor_type, 0, arena.actor_key}, image.size(), std::move(buffer));
+      load_actor(host.get(), shard, index, {arena.actor_type, 0, arena.actor_key}, image.size(), std::move(buffer));
   if (!loaded) loaded.error().message.insert(0, actors_.reader().path() + ": ");
   return loaded;
 }

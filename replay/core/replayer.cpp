@@ -431,7 +431,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
   for (const auto& executor : executors) saved.push_back(save_tables(*executor));
   for (std::uint32_t number = 0; number < saved[0].size(); ++number) {
     const std::uint32_t owner = executors[0]->options().placement->executor_of(number);
-    LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));
+    LOCKSTEP_TRY(save_shard(executors[owner]->host().actors().shard(number), saved[owner][number], writer));
   }
   LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());

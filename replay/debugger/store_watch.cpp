@@ -50,7 +50,7 @@ std::optional<SourceFrame> innermost_user_frame(std::span<const std::uintptr_t> 
                                                 Symbolizer& symbolizer) {
   for (const std::uintptr_t address : stack) {
     for (const SourceFrame& frame : symbolizer.frames(address)) {
-      if (!crosses_host && frame.function.contains("lockstep::ActorHost::")) return std::nullopt;
+      if (!crosses_host && names_host_function(frame.function)) return std::nullopt;
       // A WriteChecker writes when it reverts a store.
       if (frame.function.contains("lockstep::Executor::") || frame.function.contains("lockstep::WriteChecker::"))
         return std::nullopt;

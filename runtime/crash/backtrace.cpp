@@ -103,7 +103,7 @@ std::string Backtrace::text() const {
   for (std::size_t i = 0; i < count_; ++i) {
     // A return address follows the call instruction, and so may belong to the next source line.
     append_stack_frame(symbolizer, frames_[i].address - (i == 0 ? 0 : 1), i, lines);
-    if (lines.contains(" lockstep::ActorHost::")) break;  // The remaining frames are framework code.
+    if (names_host_function(lines)) break;  // The remaining frames are framework code.
   }
   return lines;
 }

@@ -261,6 +261,11 @@ std::string qualified_name(std::string_view function) {
   return name;
 }
 
+bool names_host_function(std::string_view text) {
+  return text.contains("lockstep::ActorHost::") || text.contains("lockstep::HandlerRunner::") ||
+         text.contains("lockstep::TransactionRunner::");
+}
+
 bool SourceFrame::is_library() const {
   static constexpr std::array prefixes{"std::", "__", "fmt::", "flatbuffers::", "lockstep::"};
   const std::string name = qualified_name(function);

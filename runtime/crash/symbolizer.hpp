@@ -49,6 +49,9 @@ struct SourceFrame {
 /// Removes the return type, template arguments and parameters from a demangled name.
 [[nodiscard]] std::string qualified_name(std::string_view function);
 
+/// Returns true if `text` names a function of the ActorHost or of its parts that run handlers.
+[[nodiscard]] bool names_host_function(std::string_view text);
+
 class Symbolizer {
  public:
   Symbolizer();

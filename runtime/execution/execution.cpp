@@ -281,19 +281,19 @@ const BlockedPrincipals& Execution::blocked() const {
 
 std::uint64_t Execution::stuck_calls() const {
   std::uint64_t sum = 0;
-  for (const auto& each : executors_) sum += each->host().derived().stuck_handlers().calls();
+  for (const auto& each : executors_) sum += each->host().actors().derived().stuck_handlers().calls();
   return sum;
 }
 
 std::uint64_t Execution::stuck_handlers() const {
   std::uint64_t sum = 0;
-  for (const auto& each : executors_) sum += each->host().derived().stuck_handlers().size();
+  for (const auto& each : executors_) sum += each->host().actors().derived().stuck_handlers().size();
   return sum;
 }
 
 std::uint64_t Execution::queued_upgrades() const {
   std::uint64_t sum = 0;
-  for (const auto& each : executors_) sum += each->host().derived().upgrades().size();
+  for (const auto& each : executors_) sum += each->host().actors().derived().upgrades().size();
   return sum;
 }
 

@@ -149,6 +149,7 @@ class Executor {
     Shard* shard = nullptr;  ///< Null unless the record is a request to a shard of this executor.
   };
 
+  [[nodiscard]] ActorStore& actors() { return host_.actors(); }
   void begin(const BatchView& batch);
   [[nodiscard]] bool read_bans(const BatchView& batch);
   void begin_quiet(const BatchView& batch);
@@ -225,7 +226,7 @@ class Executor {
   Backlog backlog_;
   EffectRouter router_;
   Scrubber scrubber_{*options_.application, host_, sessions_};
-  Prefetcher prefetcher_{*options_.application, host_, options_.genesis.shards};
+  Prefetcher prefetcher_{*options_.application, host_.actors(), options_.genesis.shards};
 
   // State of the current batch.
   Phase phase_ = Phase::idle;

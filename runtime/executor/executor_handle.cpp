@@ -21,7 +21,7 @@ std::uint64_t ExecutorHandle::handlers_run() const {
 
 void ExecutorHandle::start_memory_checks(bool is_member) const {
   executor_->scrubber().start(/*exposes_corruption=*/is_member);
-  if (!is_member) executor_->host().compactor().abort_at_corruption();
+  if (!is_member) executor_->host().actors().compactor().abort_at_corruption();
 }
 
 const LargestHolders& ExecutorHandle::reply_holders() const {

@@ -10,22 +10,22 @@ const Application& HostHandle::application() const {
   return host_->application();
 }
 Actor* HostHandle::find(const Address& address) const {
-  return host_->find(address);
+  return host_->actors().find(address);
 }
 std::uint64_t HostHandle::actor_count() const {
-  return host_->actor_count();
+  return host_->actors().count();
 }
 std::span<const std::uint32_t> HostHandle::owned() const {
-  return host_->owned();
+  return host_->actors().owned();
 }
 Shard& HostHandle::shard(std::uint32_t number) const {
-  return host_->shard(number);
+  return host_->actors().shard(number);
 }
 Shard& HostHandle::shard_of(const ShortAddress& address) const {
-  return host_->shard_of(address);
+  return host_->actors().shard_of(address);
 }
 bool HostHandle::loads_lazily() const {
-  return host_->loader() != nullptr;
+  return host_->actors().loader() != nullptr;
 }
 
 void HostHandle::observe_invocations(InvocationObserver* observer) const {
@@ -44,11 +44,11 @@ EffectStage& HostHandle::stage() const {
   return host_->stage();
 }
 std::span<Participant* const> HostHandle::participants() const {
-  return host_->participants();
+  return host_->transactions().participants();
 }
 
 std::vector<Address> HostHandle::unsaved_actors() const {
-  return host_->actors_with(HostedObjects::Selection::changed);
+  return host_->hosted().actors_with(HostedObjects::Selection::changed);
 }
 
 Result<void> HostHandle::save_objects(const Address& address, std::uint64_t batch) const {
@@ -60,15 +60,15 @@ void HostHandle::accept_rebuild_differences() const {
 }
 
 void HostHandle::start_serving() const {
-  host_->metrics().start_serving();
+  host_->actors().metrics().start_serving();
   host_->hosted().start_serving();
 }
 
 ActorMetrics& HostHandle::metrics() const {
-  return host_->metrics();
+  return host_->actors().metrics();
 }
 const MetricSums& HostHandle::metric_sums() const {
-  return host_->derived().metric_sums();
+  return host_->actors().derived().metric_sums();
 }
 TrapReporter& HostHandle::traps() const {
   return host_->traps();
@@ -77,18 +77,18 @@ EvidenceRecorder* HostHandle::recorder() const {
   return host_->recorder();
 }
 const StuckHandlers& HostHandle::stuck_handlers() const {
-  return host_->derived().stuck_handlers();
+  return host_->actors().derived().stuck_handlers();
 }
 
 std::uint64_t HostHandle::queued_upgrades() const {
-  return host_->derived().upgrades().size();
+  return host_->actors().derived().upgrades().size();
 }
 std::set<std::string> HostHandle::stopped_links() const {
-  return host_->derived().stopped_links();
+  return host_->actors().derived().stopped_links();
 }
 
 std::optional<CompactionReceipt> HostHandle::find_compaction(std::uint64_t attempt) const {
-  return host_->compactor().find_receipt(attempt);
+  return host_->actors().compactor().find_receipt(attempt);
 }
 
 }  // namespace lockstep

@@ -4,7 +4,8 @@
 /// Gives the server, the replay tools and the tests access to an ActorHost without its definition, so that a change to
 /// one of its parts does not recompile them. A handle is as cheap to copy as a pointer.
 ///
-/// Unless it has a comment, each function calls the one of the same name in ActorHost, and has its thread rules.
+/// Unless it has a comment, each function calls the one of the same name in ActorHost or in one of its parts, and has
+/// its thread rules.
 
 #include <cstdint>
 #include <optional>

@@ -33,12 +33,12 @@ void Prefetcher::run() {
   Search space[std::tuple_size_v<decltype(hinted_actors_)>];
   const std::span searches(space, static_cast<std::size_t>(end - hinted_actors_.data()));
   for (std::size_t i = 0; i != searches.size(); ++i) {
-    const ShardMemory& memory = host_.shard_of(hinted_actors_[i]).memory;
+    const ShardMemory& memory = store_.shard_of(hinted_actors_[i]).memory;
     searches[i] = {&memory, &memory.prefetch_bucket(hinted_actors_[i])};
   }
   for (const Search& search : searches) search.memory->prefetch_slot(*search.bucket);
   for (const Search& search : searches) search.memory->prefetch_head(*search.bucket);
-  host_.metrics().followed_hints.add(searches.size());
+  store_.metrics().followed_hints.add(searches.size());
 }
 
 [[gnu::noinline]] void Prefetcher::follow_hints(std::span<const Message> messages) {
@@ -57,7 +57,7 @@ void Prefetcher::run() {
   detail::Probe* active[std::tuple_size_v<decltype(probes_)>];
   auto count = static_cast<std::size_t>(next - probes_.data());
   std::iota(active, active + count, probes_.data());
-  host_.metrics().followed_hints.add(count);
+  store_.metrics().followed_hints.add(count);
   while (count != 0) {
     std::size_t kept = 0;
     for (detail::Probe* const probe : std::span(active, count)) {

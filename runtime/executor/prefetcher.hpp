@@ -10,7 +10,7 @@
 #include <cstdint>
 
 #include "lockstep/application.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/actor_store.hpp"
 
 namespace lockstep {
 
@@ -18,17 +18,17 @@ class Prefetcher {
  public:
   static constexpr std::size_t window = 16;
 
-  Prefetcher(const Application& application, ActorHost& host, std::uint32_t shards)
-      : application_(application), host_(host), shards_(shards) {}
+  Prefetcher(const Application& application, ActorStore& store, std::uint32_t shards)
+      : application_(application), store_(store), shards_(shards) {}
 
   /// Decides what is worth loading for `messages` upcoming messages. Returns false if nothing is. A batch with skips
   /// must not follow hints, because a skipped message may be unreadable.
   [[nodiscard]] bool begin(std::size_t messages, bool may_follow_hints) {
     if (messages < min_messages) return false;
-    loads_actors_ = host_.actor_count() >= min_actors;
+    loads_actors_ = store_.count() >= min_actors;
     may_follow_hints_ = may_follow_hints;
-    follows_hints_ =
-        may_follow_hints && application_.has_prefetch_hints() && host_.metrics().state_bytes.value() >= min_state_bytes;
+    follows_hints_ = may_follow_hints && application_.has_prefetch_hints() &&
+                     store_.metrics().state_bytes.value() >= min_state_bytes;
     return loads_actors_ || follows_hints_;
   }
   [[nodiscard]] bool follows_hints() const { return follows_hints_; }
@@ -37,7 +37,7 @@ class Prefetcher {
   /// Adds a message, unless another executor owns `target`.
   void add(const ShortAddress& target, std::uint32_t message_type, const std::byte* payload) {
     const std::uint32_t shard = shard_of(target, shards_);
-    if (host_.owns(shard)) add(host_.shard(shard).memory, target, message_type, payload);
+    if (store_.owns(shard)) add(store_.shard(shard).memory, target, message_type, payload);
   }
   /// Adds a message to an actor of the shard that has `memory`.
   void add(const ShardMemory& memory, const ShortAddress& target, std::uint32_t message_type,
@@ -66,7 +66,7 @@ class Prefetcher {
   void follow_hints(std::span<const Message> messages);
 
   const Application& application_;
-  ActorHost& host_;
+  ActorStore& store_;
   std::uint32_t shards_;
   bool loads_actors_ = false;
   bool may_follow_hints_ = false;

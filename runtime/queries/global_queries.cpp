@@ -21,7 +21,7 @@ const std::byte* ActorDirectory::open(const Address& actor) {
   if (reader_.is_open()) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
   ++turn_reads_;
   const std::uint32_t shard = shard_of(actor, shards_);
-  ShardMemory& memory = hosts_[placement_.executor_of(shard)]->shard(shard).memory;
+  ShardMemory& memory = hosts_[placement_.executor_of(shard)]->actors().shard(shard).memory;
   const std::uint32_t index = memory.find(actor);
   return index == ShardMemory::none ? nullptr : reader_.open(memory, index);
 }
@@ -30,7 +30,7 @@ const Address* ActorDirectory::next(const Address& from, bool is_inclusive) cons
   ++turn_reads_;
   const Address* least = nullptr;
   for (ActorHost* host : hosts_) {
-    const std::set<Address>& actors = host->derived().listed_actors();
+    const std::set<Address>& actors = host->actors().derived().listed_actors();
     const auto found = is_inclusive ? actors.lower_bound(from) : actors.upper_bound(from);
     if (found != actors.end() && found->type == from.type && (least == nullptr || *found < *least)) least = &*found;
   }
@@ -41,7 +41,7 @@ std::string_view ActorDirectory::next(detail::IndexId index, std::string_view fr
   ++turn_reads_;
   std::string_view least;
   for (ActorHost* host : hosts_) {
-    const std::string_view found = host->derived().index_entries().next(index, from, is_inclusive);
+    const std::string_view found = host->actors().derived().index_entries().next(index, from, is_inclusive);
     if (!found.empty() && (least.empty() || found < least)) least = found;
   }
   return least;
@@ -50,7 +50,7 @@ std::string_view ActorDirectory::next(detail::IndexId index, std::string_view fr
 std::int64_t ActorDirectory::earliest_deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
   for (ActorHost* host : hosts_) {
-    const TimerIndex& timers = host->derived().timers();
+    const TimerIndex& timers = host->actors().derived().timers();
     if (!timers.empty()) earliest = std::min(earliest, timers.earliest().deadline_ns);
   }
   return earliest;

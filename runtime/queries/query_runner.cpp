@@ -12,7 +12,7 @@ QueryRunner::QueryRunner(const Application& application, const HashSecret& hash_
                          ActorDirectory* directory)
     : application_(application),
       host_(host),
-      arena_(host.arena()),
+      arena_(host.actors().arena()),
       environment_(host.environment()),
       directory_(directory),
       empty_actor_(UINT64_MAX, hash_secret) {
@@ -26,19 +26,19 @@ const EffectHeader& QueryRunner::reply(const Delivery& query) {
   TrapKind trap = TrapKind::none;
   if (dispatch.handler == nullptr || !dispatch.handler->is_query()) {
     trap = TrapKind::no_handler;
-  } else if (const Actor* const actor = host_.find(query.target)) {
+  } else if (const Actor* const actor = host_.actors().find(query.target)) {
     trap = run(*actor, *dispatch.handler, query);
-    host_.metrics().count_invocation(dispatch);
+    host_.actors().metrics().count_invocation(dispatch);
   } else if (!dispatch.handler->keys.contains(query.target)) {
     trap = TrapKind::invalid_key;
   } else if (dispatch.type->queries_initial_state) {
     trap = run_on_initial_state(*dispatch.type, *dispatch.handler, query);
-    host_.metrics().count_invocation(dispatch);
+    host_.actors().metrics().count_invocation(dispatch);
   } else {
     trap = TrapKind::no_actor;
   }
   if (trap == TrapKind::refused) {
-    host_.metrics().of(dispatch).refusals_total.add();
+    host_.actors().metrics().of(dispatch).refusals_total.add();
     detail::clear_trap();
     stage.keep_only_refusal();
   } else if (trap != TrapKind::none) {
@@ -46,7 +46,7 @@ const EffectHeader& QueryRunner::reply(const Delivery& query) {
     host_.traps().report({query.target, query.message_type, query.cause_seq, query.request, {}, query.payload}, trap,
                          nullptr);
     if (const ActorType* const type = application_.actor(query.target.type))
-      host_.metrics().of(*type).traps_total.add();
+      host_.actors().metrics().of(*type).traps_total.add();
     stage.replace_by({.kind = EffectKind::trap, .trap = trap});
   } else if (stage.staged().empty()) {
     stage.replace_by({.kind = EffectKind::nothing});

@@ -66,7 +66,7 @@ QueryServer::QueryServer(Executor& executor, const Options& options)
     const Handler* const handler = executor_.options().application->find(query.actor_type, query.message_type);
     return handler != nullptr && handler->is_global;
   };
-  std::int64_t next_timer_ns = executor_.host().derived().earliest_deadline_ns();
+  std::int64_t next_timer_ns = executor_.host().actors().derived().earliest_deadline_ns();
   if (options_.directory != nullptr && is_global()) [[unlikely]] {
     has_global_query_ = !may_run_global || !options_.directory->admit_query();
     if (has_global_query_) return false;

@@ -30,7 +30,7 @@ const StreamReader::Page& StreamReader::run_query(const Address& address, const 
   // If this node is past the position's time, the cluster has lost the position's batch, and waiting would not help.
   if (request.position.born > executed.batch && request.position.time_ns >= executed.time_ns) return page_;
   header.end = {executed.batch, executed.seq, executed.time_ns};
-  const Actor* const actor = host_.find(address);
+  const Actor* const actor = host_.actors().find(address);
   header.seen.born = actor != nullptr ? actor->header().born : 0;
   header.seen.invocations = actor != nullptr ? actor->header().invocations : 0;
   if (header.seen == request.seen && request.seen.result_hash != 0) return page_;
@@ -59,7 +59,7 @@ const StreamReader::Page& StreamReader::run_query(const Address& address, const 
 const StreamReader::Page& StreamReader::read(const Address& address, const StreamRead& request,
                                              const ExecutedPoint& executed, RouteId route) {
   start_page(request, executed);
-  const Actor* const actor = host_.find(address);
+  const Actor* const actor = host_.actors().find(address);
   if (actor == nullptr) {
     const StreamPosition next_actor{.born = executed.batch + 1};
     if (request.start != StreamStart::position) {
@@ -182,11 +182,11 @@ void StreamServer::expire(std::int64_t now_ns) {
   for (auto& [bucket, reads] : waiting_)
     for (Read& read : reads) make_ready(std::move(read));
   waiting_.clear();
-  host_.changes().disarm();
+  host_.actors().changes().disarm();
 }
 
 int StreamServer::serve(const ExecutedPoint& executed) {
-  host_.changes().take_changes([this](ChangeWatch::Bucket bucket) {
+  host_.actors().changes().take_changes([this](ChangeWatch::Bucket bucket) {
     std::vector<Read>& reads = waiting_[bucket];
     for (Read& read : reads) make_ready(std::move(read));
     reads.clear();
@@ -194,7 +194,7 @@ int StreamServer::serve(const ExecutedPoint& executed) {
   int handled = send_synced();
   for (Queue& queue : queues_)
     if (!queue.ready.empty() && queue.ring->is_consumed(queue.turn_end)) handled += serve_queue(queue, executed);
-  if (!has_reads()) host_.changes().disarm();
+  if (!has_reads()) host_.actors().changes().disarm();
   return handled;
 }
 
@@ -221,7 +221,7 @@ int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
 void StreamServer::await_change(Read&& read) {
   const auto change = read.request.is_query ? ChangeWatch::Change::handler : ChangeWatch::Change::event;
   const ChangeWatch::Bucket bucket =
-      host_.changes().watch(host_.shard_of(read.actor), address_hash(read.actor), change);
+      host_.actors().changes().watch(host_.actors().shard_of(read.actor), address_hash(read.actor), change);
   waiting_[bucket].push_back(std::move(read));
 }
 

@@ -37,8 +37,8 @@ class ObjectKeeper {
       : disk_(disk), directory_(directory), header_{.batch = state.batch, .root = state.root} {}
 
   Result<void> add(ActorHost& host) {
-    for (const Address& address : host.actors_with(HostedObjects::Selection::used)) {
-      const Actor& actor = *host.find(address);
+    for (const Address& address : host.hosted().actors_with(HostedObjects::Selection::used)) {
+      const Actor& actor = *host.actors().find(address);
       for (std::size_t field = 0; field != actor.type->hosted.size(); ++field) LOCKSTEP_TRY(add(host, actor, field));
     }
     return {};
@@ -110,7 +110,7 @@ class ObjectRestorer {
   Result<void> restore(const KeptObject& kept, std::span<const std::byte> image) {
     const Address address = address_in(image);
     ActorHost& host = execution_.host(execution_.owner(address)).get();
-    const Actor* const actor = host.find(address);
+    const Actor* const actor = host.actors().find(address);
     if (actor == nullptr || kept.field >= actor->type->hosted.size() ||
         image.size() < Arena::initial_bytes(actor->type->first_block_bytes()))
       return fail(ErrorCode::corrupt, "a kept object belongs to no actor");

@@ -76,7 +76,7 @@ class DriftingReplica final : private LogSink {
   /// Continues from the current state of `source`, in the way that a snapshot is loaded.
   void restore(DriftingReplica& source) {
     for (std::uint32_t number = 0; number < journal_.genesis().shards; ++number) {
-      Shard& shard = source.owner_of(number).host().shard(number);
+      Shard& shard = source.owner_of(number).host().actors().shard(number);
       const SavedTables tables = source.tables_of(number);
       for (const auto& executor : executors_)
         REQUIRE(restore_tables(*executor, number, TablesView::of(tables.image).value(), shard.effects));
@@ -85,7 +85,7 @@ class DriftingReplica final : private LogSink {
         GrowingBuffer buffer(image.size());
         std::ranges::copy(image, buffer.bytes().begin());
         REQUIRE(
-            owner_of(number).host().restore_actor(number, shard.memory.owner_of(i), image.size(), std::move(buffer)));
+            restore_actor(owner_of(number).host(), number, shard.memory.owner_of(i), image.size(), std::move(buffer)));
       }
     }
     std::ranges::fill(next_, source.next_[0]);
@@ -148,11 +148,12 @@ class DriftingReplica final : private LogSink {
     executor.digest_shards(digests);
     const std::vector<SavedTables> tables = save_tables(executor);
     states_[batch].resize(digests.size());
-    for (const std::uint32_t shard : executor.host().owned()) {
+    for (const std::uint32_t shard : executor.host().actors().owned()) {
       const std::vector<std::byte>& image = tables[shard].image;
       states_[batch][shard] = {digests[shard].state, digests[shard].effects, xxh3_64(image), image.size()};
       // A snapshot is verified with this equation.
-      REQUIRE(digests[shard].state.low == executor.host().shard(shard).memory.digest().low + tables[shard].digest);
+      REQUIRE(digests[shard].state.low ==
+              executor.host().actors().shard(shard).memory.digest().low + tables[shard].digest);
     }
     ++next_[index];
     return true;

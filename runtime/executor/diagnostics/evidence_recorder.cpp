@@ -156,9 +156,9 @@ class PageCopier {
 
  private:
   [[nodiscard]] const Actor* find(const ShortAddress& address) {
-    const ShardMemory& memory = host_.shard_of(address).memory;
+    const ShardMemory& memory = host_.actors().shard_of(address).memory;
     const std::uint32_t index = memory.find_if(address, [](std::uint32_t) { return true; });
-    return index == ShardMemory::none ? nullptr : host_.find(memory.owner_of(index));
+    return index == ShardMemory::none ? nullptr : host_.actors().find(memory.owner_of(index));
   }
 
   /// Copies the actor's pages that differ from their stored hashes. A handler may have read a corrupt page without
@@ -168,7 +168,7 @@ class PageCopier {
     if (actor == nullptr) return;
     const std::uint64_t pages = std::min(page_count(actor->arena->image().size()), pages_to_hash_);
     pages_to_hash_ -= pages;
-    const ShardMemory& memory = host_.shard_of(address).memory;
+    const ShardMemory& memory = host_.actors().shard_of(address).memory;
     const std::uint32_t index = memory.find(actor->address());
     for (std::uint64_t page = 0; page < pages; ++page)
       if (!memory.is_intact(index, page)) copy(address, page);
@@ -207,7 +207,7 @@ EvidenceRecorder::EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std:
 void EvidenceRecorder::attach(EvidenceRecorder* recorder) {
   host_.undo_log().give_back();
   host_.record_to(recorder);
-  for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory.observe_hashes(recorder);
+  for (const std::uint32_t shard : host_.actors().owned()) host_.actors().shard(shard).memory.observe_hashes(recorder);
 }
 
 /// Switches recording to a new, empty ring buffer, and returns the old buffer with its records. If the allocation
@@ -462,7 +462,7 @@ void EvidenceRecorder::on_hashed(const ShardMemory& memory, std::uint32_t index,
 RecordedEvidence EvidenceRecorder::take(std::optional<std::uint64_t> pages_after) {
   // PageCopier needs current hashes. Recording them could overwrite the oldest records.
   attach(nullptr);
-  for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory.digest();
+  for (const std::uint32_t shard : host_.actors().owned()) host_.actors().shard(shard).memory.digest();
   attach(this);
   close_chunk();
   const auto oldest = static_cast<std::ptrdiff_t>(chunk_ + 1);

@@ -66,6 +66,12 @@ class Participants {
     return added;
   }
 
+  /// Sets the observer of each participant's writes, which may be null. Call between transactions.
+  void observe_writes(WriteObserver* observer) {
+    observer_ = observer;
+    for (const auto& each : owned_) each->arena.observe_writes(observer);
+  }
+
   /// Returns the participants in the order in which they were added.
   [[nodiscard]] std::span<Participant* const> all() const { return {in_order_.data(), count_}; }
 
@@ -89,7 +95,9 @@ class Participants {
   /// Frees the memory of a very wide transaction. Call between transactions. It invalidates every `actor`.
   void trim() {
     if (bucket_mask_ < kept_participants) return;
+    WriteObserver* const observer = observer_;
     *this = Participants(undo_budget_bytes_);
+    observer_ = observer;
     ::malloc_trim(0);
   }
 
@@ -109,6 +117,7 @@ class Participants {
     Participant* list = nullptr;
     for (std::size_t left = 1 + owned_.size() / 64; left != 0; --left) {
       Participant& added = *owned_.emplace_back(std::make_unique<Participant>(undo_budget_bytes_));
+      added.arena.observe_writes(observer_);
       added.is_large_ = is_large;
       added.next_ = std::exchange(list, &added);
     }
@@ -126,6 +135,7 @@ class Participants {
   }
 
   std::size_t undo_budget_bytes_;
+  WriteObserver* observer_ = nullptr;
   std::size_t count_ = 0;
   std::vector<Participant*> in_order_;
   std::array<Participant*, 2> unused_ = {};  // For small and for large arenas.

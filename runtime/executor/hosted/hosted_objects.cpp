@@ -68,9 +68,36 @@ std::string differing_rebuild_text(const std::string& name, const std::string& d
   return text;
 }
 
+bool HostedObjects::selects_any(Selection selection, const ActorType& type, const std::byte* root) {
+  return std::ranges::any_of(type.hosted,
+                             [&](const detail::HostedField& field) { return selects(selection, field.log_in(root)); });
+}
+
+std::vector<Address> HostedObjects::actors_with(Selection selection) {
+  const Application& application = host_.application();
+  const ActorStore& store = host_.actors();
+  if (!application.has_hosted_objects()) return {};
+  for (const ActorType& type : application.actors())
+    if (store.loader() != nullptr && !type.hosted.empty()) store.loader()->load_type(type.id);
+
+  std::vector<Address> found;
+  for (const std::uint32_t number : store.owned()) {
+    const ShardMemory& memory = store.shard(number).memory;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      if (memory.is_stored(index)) continue;
+      const std::byte* const root = memory.buffer_of(index).data() + sizeof(ArenaHeader) + sizeof(ActorHeader);
+      if (selects_any(selection, *application.actor(memory.short_owner_of(index).type), root))
+        found.push_back(memory.owner_of(index));
+    }
+  }
+
+  std::ranges::sort(found);
+  return found;
+}
+
 HostedObjects::HostedObjects(ActorHost& host) : host_(host) {
-  for (const std::uint32_t number : host.owned()) {
-    detail::LiveObjects& objects = host.shard(number).memory.live_objects();
+  for (const std::uint32_t number : host.actors().owned()) {
+    detail::LiveObjects& objects = host.actors().shard(number).memory.live_objects();
     objects.observe(this);
     objects.count_invocations_with(host.monitor().steps());
   }
@@ -89,7 +116,7 @@ bool HostedObjects::is_due(const Actor& actor, const detail::HostedField& field)
 [[gnu::noinline]] Result<void> HostedObjects::save(const Actor& actor, Selection selection) {
   Result<void> result;
   if (actor.header().stopped != 0) return result;
-  ShardMemory& memory = host_.shard_of(actor.address()).memory;
+  ShardMemory& memory = host_.actors().shard_of(actor.address()).memory;
   const std::uint32_t index = actor.arena->index();
   InvocationObserver* const observer = host_.invocation_observer();
   for (const detail::HostedField& field : actor.type->hosted) {
@@ -107,17 +134,17 @@ bool HostedObjects::is_due(const Actor& actor, const detail::HostedField& field)
 
 void HostedObjects::save_all(std::uint64_t batch) {
   const std::int64_t began_ns = read_clock_ns(CLOCK_MONOTONIC);
-  const std::vector<Address> actors = host_.actors_with(Selection::changed);
+  const std::vector<Address> actors = actors_with(Selection::changed);
   for (const Address& actor : actors) static_cast<void>(host_.save_objects(actor, batch));
 
   const std::int64_t duration_ns = read_clock_ns(CLOCK_MONOTONIC) - began_ns;
   note_stall(duration_ns);
-  host_.metrics().save_all_ms.set(static_cast<std::uint64_t>(duration_ns / 1'000'000));
-  if (!actors.empty()) host_.metrics().save_all_batch.set(batch);
+  host_.actors().metrics().save_all_ms.set(static_cast<std::uint64_t>(duration_ns / 1'000'000));
+  if (!actors.empty()) host_.actors().metrics().save_all_batch.set(batch);
 }
 
 void HostedObjects::note_stall(std::int64_t duration_ns) {
-  Counter& longest_ms = host_.metrics().longest_save_ms;
+  Counter& longest_ms = host_.actors().metrics().longest_save_ms;
   longest_ms.set(std::max(longest_ms.value(), static_cast<std::uint64_t>(duration_ns / 1'000'000)));
 }
 
@@ -144,7 +171,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   arena_.undo_log().shrink_if_above(kept_undo_bytes);
   static_cast<void>(arena_.take_spare_bytes());
 
-  ActorTypeMetrics& metrics = host_.metrics().of(type);
+  ActorTypeMetrics& metrics = host_.actors().metrics().of(type);
   detail::LiveObject& live = detail::LiveObjects::entry(*field.type, actor.root() + field.offset);
   if (trap == TrapKind::none) {
     live.origin.reset();
@@ -211,7 +238,7 @@ void HostedObjects::check_room(const Actor& actor, const detail::HostedField& fi
   const std::uint64_t needed_bytes = std::max(arena.allocated_bytes, is_tight ? 0 : before.allocated_bytes);
   const bool is_copy_cheap = arena.allocated_bytes <= 2 * saved_bytes + Compactor::max_live_bytes;
   if (arena.high_water_bytes > 2 * needed_bytes + Arena::min_reclaimed_bytes && is_copy_cheap) {
-    host_.compactor().request(actor.address());
+    host_.actors().compactor().request(actor.address());
   }
 
   const std::uint64_t limit_bytes = arena.capacity_bytes() / detail::HostedType::saved_forms_per_arena;
@@ -294,11 +321,11 @@ void HostedObjects::before_use() {
 // Rebuilds.
 
 void HostedObjects::rebuild_all(Selection selection) {
-  const std::vector<Address> actors = host_.actors_with(selection);
+  const std::vector<Address> actors = actors_with(selection);
   if (!actors.empty())
     log(LogLevel::info, "executor", "rebuilding the hosted objects of {}", pluralize(actors.size(), "actor"));
   for (const Address& address : actors) {
-    const Actor& actor = *host_.find(address);
+    const Actor& actor = *host_.actors().find(address);
     for (const detail::HostedField& field : actor.type->hosted) {
       if (!selects(selection, field.log_in(actor.root()))) continue;
       if (const auto found = try_rebuild(actor, field))
@@ -334,8 +361,8 @@ void HostedObjects::enter(const Address& actor) {
 }
 
 void HostedObjects::free_all() {
-  for (const Address& actor : host_.actors_with(Selection::used)) {
-    ShardMemory& memory = host_.shard_of(actor).memory;
+  for (const Address& actor : actors_with(Selection::used)) {
+    ShardMemory& memory = host_.actors().shard_of(actor).memory;
     enter(actor);
     memory.live_objects().evict(memory.find(actor));
     host_.monitor().leave();
@@ -343,7 +370,7 @@ void HostedObjects::free_all() {
 }
 
 void HostedObjects::run_break() {
-  for (const Address& actor : host_.actors_with(Selection::with_history))
+  for (const Address& actor : actors_with(Selection::with_history))
     static_cast<void>(host_.save_objects(actor, executor_->batch().index, Selection::with_history));
   accepts_differences_ = false;
 }
@@ -388,7 +415,7 @@ void HostedObjects::end_measuring(const detail::Rebuild& rebuild) {
 
 void HostedObjects::count_rebuild(const detail::Rebuild& rebuild) {
   const Application& application = *executor_->options().application;
-  ActorTypeMetrics& metrics = host_.metrics().of(*application.actor(rebuild.actor.type));
+  ActorTypeMetrics& metrics = host_.actors().metrics().of(*application.actor(rebuild.actor.type));
   if (rebuild.cause == detail::Rebuild::Cause::load) return metrics.loads_total.add();
   metrics.rebuilds_total.add();
   if (!is_serving_ || !std::has_single_bit(metrics.rebuilds_total.value())) return;
@@ -412,7 +439,7 @@ void HostedObjects::note_difference(const std::string& name, const detail::Rebui
 // Memory. A node measures its whole process, so its limit includes the objects, whatever allocator they use.
 
 void HostedObjects::count_object(int change) {
-  host_.metrics().hosted_objects.add(static_cast<std::uint64_t>(change));
+  host_.actors().metrics().hosted_objects.add(static_cast<std::uint64_t>(change));
   if (change < 0) has_freed_ = true;
 }
 

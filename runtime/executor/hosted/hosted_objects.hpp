@@ -18,6 +18,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "lockstep/detail/delivery.hpp"
@@ -44,11 +45,16 @@ class HostedObjects final : private detail::RebuildObserver {
 
   /// Returns true if `selection` may include the object of `log`.
   [[nodiscard]] static bool selects(Selection selection, const detail::ChangeLog& log);
+  /// Returns true if the actor whose struct is at `root` has any of the selected objects.
+  [[nodiscard]] static bool selects_any(Selection selection, const ActorType& type, const std::byte* root);
 
   /// The shards of `host` must exist.
   explicit HostedObjects(ActorHost& host);
   HostedObjects(const HostedObjects&) = delete;
   HostedObjects& operator=(const HostedObjects&) = delete;
+
+  /// Returns the actors that have any of the selected objects, in ascending order. Loads all that may have any.
+  [[nodiscard]] std::vector<Address> actors_with(Selection selection);
 
   /// Saves objects of an actor that has no open step, and attaches its handle again. Returns the last failure, which is
   /// also logged and counted. A failure is the same on every node.

@@ -11,6 +11,7 @@
 #include "actors/src/state/state_copier.hpp"
 #include "base/log.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/detail/timers.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
 
@@ -36,6 +37,23 @@ std::optional<std::uint32_t> shard_of_last_request(std::span<const std::byte> re
     if (header.kind == RecordKind::message) shard = shard_of({header.actor_type, 0, header.key}, shards);
   }
   return shard;
+}
+
+/// Sets a timer that passes `spare_bytes` to Compactor::resume() in the next batch. Does nothing if the actor has no
+/// room for a timer. `now_ns` is the last timestamp of the batch.
+void postpone(ActorStore& actors, const Address& address, std::uint64_t spare_bytes, std::int64_t now_ns) {
+  Shard& shard = actors.shard_of(address);
+  actors.change(shard, actors.find_arena(shard, address), [&](const Actor& actor) {
+    actor.arena->reserve_capacity(16 * std::uint64_t{actor.header().reserved_units});
+    try {
+      ActorTimers timers(*actor.arena, actor.header());
+      const TimerId id = timers.set(now_ns, 0, TimerSlot::compaction_type, object_bytes(spare_bytes));
+      actor.header().timers_created -= 1;  // The serial numbers of the application's timers have no gap.
+      actors.derived().timers().add({now_ns, address, id, actor.header().born});
+    } catch (const TrapError&) {
+      detail::clear_trap();
+    }
+  });
 }
 
 }  // namespace
@@ -148,7 +166,7 @@ void Compactor::request(const Address& actor, std::uint64_t attempt) {
   for (const auto& [address, candidate] : candidates_) {
     // An operator expects deleted data to be gone afterwards, so the changes and the old saved forms must go too.
     const Result<void> saved = candidate.attempts.empty() ? Result<void>() : host_.save_objects(address, batch.index);
-    const Actor* const actor = host_.find(address);
+    const Actor* const actor = host_.actors().find(address);
     if (actor == nullptr) {
       keep_receipts({.failure = "the actor does not exist"}, candidate);
       continue;
@@ -162,7 +180,7 @@ void Compactor::request(const Address& actor, std::uint64_t attempt) {
     if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
     const auto budget = budgets.try_emplace(shard_of(address, shards_), shared_budget_bytes / shards_).first;
     if (!try_within(budget->second, *actor, candidate, observer))
-      host_.postpone_compaction(address, candidate.spare_bytes, batch.last_time_ns);
+      postpone(host_.actors(), address, candidate.spare_bytes, batch.last_time_ns);
   }
   candidates_.clear();
 }
@@ -183,7 +201,7 @@ Result<CompactionReceipt> Compactor::compact(const Actor& actor, const Candidate
   if (InvocationObserver* const checker = host_.invocation_observer()) checker->before_compaction(actor);
   if (copier_ == nullptr) copier_ = std::make_unique<Copier>();
   const Address address = actor.address();
-  ShardMemory& memory = host_.shard_of(address).memory;
+  ShardMemory& memory = host_.actors().shard_of(address).memory;
   const ArenaHeader before = actor.arena->header();
   max_bytes = std::min(max_bytes, actor.type->arena_bytes - 16 * std::uint64_t{actor.header().reserved_units});
   Result<GrowingBuffer> copy = copier_->copy(actor, memory, live_bytes_of(before, candidate.spare_bytes), max_bytes);
@@ -194,11 +212,11 @@ Result<CompactionReceipt> Compactor::compact(const Actor& actor, const Candidate
 
   const std::uint64_t bytes_after = image_at(copy->data()).size();
   if (host_.recorder() != nullptr) host_.recorder()->record_compaction(address, bytes_after);
-  host_.metrics().remove(actor);
+  host_.actors().metrics().remove(actor);
   memory.replace(actor.arena->index(), std::move(*copy));
   memory.attach(*actor.arena, actor.arena->index());
-  host_.metrics().add(actor);
-  host_.metrics().of(*actor.type).compactions_total.add();
+  host_.actors().metrics().add(actor);
+  host_.actors().metrics().of(*actor.type).compactions_total.add();
   if (observer != nullptr) observer->compacted(actor);
   return CompactionReceipt{.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
 }

@@ -52,7 +52,7 @@ class Compactor {
   void request(const Address& actor) { candidates_[actor].is_requested = true; }
   /// Executes an operator's record for an actor of this executor. `attempt` identifies its receipt.
   void request(const Address& actor, std::uint64_t attempt);
-  /// Considers an actor again, when the timer of ActorHost::postpone_compaction() fires.
+  /// Considers an actor again, when the timer of its postponed compaction fires.
   void resume(const Address& actor, std::uint64_t spare_bytes);
   /// Returns true if the batch needs end_batch().
   [[nodiscard]] bool has_candidates() const { return !candidates_.empty(); }

@@ -9,9 +9,9 @@
 
 namespace lockstep {
 
-PageCollapser::PageCollapser(ActorHost& host) : host_(host) {
-  for (const std::uint32_t shard : host.owned()) {
-    const ShardMemory& memory = host.shard(shard).memory;
+PageCollapser::PageCollapser(ActorStore& store) : store_(store) {
+  for (const std::uint32_t shard : store.owned()) {
+    const ShardMemory& memory = store.shard(shard).memory;
     bool borrows = false;
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
       borrows = borrows || memory.buffer_of(index).is_borrowed();
@@ -27,7 +27,7 @@ bool PageCollapser::step() {
   constexpr int max_attempts = 4;
   constexpr std::uint64_t page_mib = GrowingBuffer::huge_page_bytes >> 20U;
   if (pending_.empty()) return move_small_arenas();
-  const ShardMemory& memory = host_.shard(pending_.back().shard).memory;
+  const ShardMemory& memory = store_.shard(pending_.back().shard).memory;
   const std::uint32_t index = memory.find(pending_.back().actor);
   if (index != ShardMemory::none && next_page_ < memory.buffer_of(index).collapsible_pages()) {
     const int error = memory.buffer_of(index).collapse(next_page_);
@@ -61,7 +61,7 @@ bool PageCollapser::move_small_arenas() {
   constexpr std::size_t visit_cost_bytes = 32;
   if (borrowing_shards_.empty()) return false;
   for (std::size_t bytes = 0; bytes < step_bytes && !borrowing_shards_.empty(); bytes += visit_cost_bytes) {
-    ShardMemory& memory = host_.shard(borrowing_shards_.back()).memory;
+    ShardMemory& memory = store_.shard(borrowing_shards_.back()).memory;
     if (next_arena_ >= memory.arena_count()) {
       // A pass misses an arena that takes the number of a stopped actor, so the last pass must find nothing.
       if (!has_moved_in_pass_) borrowing_shards_.pop_back();

@@ -13,14 +13,14 @@
 #include <cstdint>
 #include <vector>
 
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/actor_store.hpp"
 
 namespace lockstep {
 
 class PageCollapser {
  public:
-  /// Lists the arenas of `host` that lack huge pages. `host` must outlive this object.
-  explicit PageCollapser(ActorHost& host);
+  /// Lists the arenas of `store` that lack huge pages. `store` must outlive this object.
+  explicit PageCollapser(ActorStore& store);
 
   /// Makes one huge page, or moves a few small arenas. Returns false if nothing was left to do.
   bool step();
@@ -33,7 +33,7 @@ class PageCollapser {
 
   bool move_small_arenas();
 
-  ActorHost& host_;
+  ActorStore& store_;
   std::vector<std::uint32_t> borrowing_shards_;  // The last shard is in progress.
   std::uint32_t next_arena_ = 0;
   bool has_moved_in_pass_ = false;

@@ -11,7 +11,7 @@ namespace lockstep {
 
 void Scrubber::start(bool exposes_corruption) {
   if (exposes_corruption) sessions_.expose_corruption();
-  collapser_.emplace(host_);
+  collapser_.emplace(host_.actors());
   next_step_ns_ = 0;
 }
 
@@ -51,7 +51,7 @@ bool Scrubber::exists(const Place& place) const {
 
 /// Advances next_ to the next page that exists. Returns false once all shards have been scanned.
 bool Scrubber::find_next_page() {
-  while (next_.shard < host_.owned().size()) {
+  while (next_.shard < host_.actors().owned().size()) {
     if (exists(next_)) return true;
     const bool is_last = next_.arena + 1 >= shard_at(next_).memory.arena_count();
     next_ = is_last ? Place{next_.shard + 1} : Place{next_.shard, next_.arena + 1};

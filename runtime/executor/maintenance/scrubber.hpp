@@ -47,12 +47,14 @@ class Scrubber {
 
  private:
   struct Place {
-    std::size_t shard = 0;  ///< Index into ActorHost::owned().
+    std::size_t shard = 0;  ///< Index into ActorStore::owned().
     std::uint32_t arena = 0;
     std::uint64_t page = 0;
   };
 
-  [[nodiscard]] Shard& shard_at(const Place& place) const { return host_.shard(host_.owned()[place.shard]); }
+  [[nodiscard]] Shard& shard_at(const Place& place) const {
+    return host_.actors().shard(host_.actors().owned()[place.shard]);
+  }
   [[nodiscard]] bool exists(const Place& place) const;
   [[nodiscard]] bool find_next_page();
   void report();

@@ -8,8 +8,8 @@
 namespace lockstep {
 
 /// Brings the stored actors of a replay (runtime/memory/shard_memory.hpp) into its executors when they are first
-/// needed. Each function passes the matching actors that are still stored to ActorHost::load_actor(), and may be called
-/// during a handler. After a failure, the loader has halted all executors. They must share one thread.
+/// needed. Each function passes the matching actors that are still stored to load_actor() (snapshot_load.hpp), and may
+/// be called during a handler. After a failure, the loader has halted all executors. They must share one thread.
 class ActorLoader {
  public:
   virtual void load(const Address& actor) = 0;

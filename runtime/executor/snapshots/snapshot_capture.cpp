@@ -14,8 +14,8 @@ namespace lockstep {
 
 std::vector<SavedTables> save_tables(Executor& executor) {
   std::vector<SavedTables> tables(executor.options().genesis.shards);
-  for (const std::uint32_t number : executor.host().owned()) {
-    const Shard& shard = executor.host().shard(number);
+  for (const std::uint32_t number : executor.host().actors().owned()) {
+    const Shard& shard = executor.host().actors().shard(number);
     const std::vector<Principal> blocked = number == 0 ? executor.blocked().list() : std::vector<Principal>();
     const TablesHeader header{.blocked = static_cast<std::uint16_t>(blocked.size()),
                               .deferred_bytes = shard.deferred.size()};
@@ -51,13 +51,13 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
   std::vector<SavedTables> tables = save_tables(executor);
   ActorHost& host = executor.host();
   batch_ = executor.batch().index;
-  if (host.owns(0)) {
+  if (host.actors().owns(0)) {
     control_.batch = executor.batch();
     control_.break_before_batch = executor.last_break();
   }
   std::uint64_t state_bytes = 0;
-  for (const std::uint32_t number : host.owned()) {
-    Shard& shard = host.shard(number);
+  for (const std::uint32_t number : host.actors().owned()) {
+    Shard& shard = host.actors().shard(number);
     state_bytes += shard.memory.total_bytes() + tables[number].image.size();
     parts_.emplace_back(shard, std::move(tables[number]), pool_);
   }

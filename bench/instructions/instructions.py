@@ -72,11 +72,11 @@ COMPONENTS = {
     "sequencer and runner": r"^(Sequencer|Runner|BatchTimer|SessionDirectory)",
     "journal": r"Journal|Group|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
     "sessions": r"session_table|reply_store|Session|ReplyStore",
-    "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
-    "state hash": r"Arena::hash_|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
+    "write barrier": r"undo_log|UndoLog|WriteBarrier::",
+    "state hash": r"ArenaHash::|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
     "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
-    "allocator": r"Arena::",
+    "allocator": r"Arena(View|Allocator)?::|PaddingNotes::",
     "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|venue|firm|wallets)::|detail::handle"
     r"|Hosted|Lookahead|^ledger::",
     "dispatch": r"Executor|Actor(Host|Metrics|Step|Store)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"

@@ -17,7 +17,7 @@ REDIS = {
 }
 
 # A profile sample counts as state hashing if its call stack contains one of these functions.
-HASHING = re.compile(r"Arena::hash_|ShardMemory::|Scrubber::|Executor::checkpoint")
+HASHING = re.compile(r"ArenaHash::|ShardMemory::|Scrubber::|Executor::checkpoint")
 
 
 @contextlib.contextmanager

@@ -40,10 +40,12 @@ enum class RecordKind : std::uint8_t {
   /// Asks for the reply to an earlier attempt of a request, and never runs it. Has a message's header. Its payload,
   /// if any, must equal that of the earlier attempt.
   lookup = 12,
-  resolve =
-      13,      ///< An operator's decision about a stuck handler of the actor in the header (payload: control.Resolve).
-  ban = 14,    ///< The handlers that do not run in this batch (payload: HandlerBans). Always the first record.
-  unban = 15,  ///< An operator ends the bans that an invocation has started (payload: InvocationId).
+  /// An operator's decision about a stuck handler of the actor in the header (payload: control.Resolve).
+  resolve = 13,
+  /// Limits its batch, whose first record it is. The payload lists the handlers that do not run (HandlerBans), and may
+  /// be empty. In a batch without requests, it also carries RecordHeader::user_reply_kib.
+  batch_limits = 14,
+  unban = 15,          ///< An operator ends the bans that an invocation has started (payload: InvocationId).
   history_break = 16,  ///< An operator has confirmed that earlier results may have changed (payload: HistoryBreak).
   block = 17,  ///< An operator blocks a principal. See runtime/core/blocked_principals.hpp for this kind and the next.
   unblock = 18,  ///< An operator admits a principal again.

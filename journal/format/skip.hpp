@@ -64,9 +64,9 @@ struct Skip {
 static_assert(sizeof(Skip) == 96 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
 static_assert(offsetof(Skip, request) == 56 && offsetof(Skip, time_ns) == 72 && offsetof(Skip, build) == 80);
 
-/// An item of a ban record. The requests and calls of one message type to one actor, or to all of its type, are
-/// skipped. The leader repeats the record in each batch while a ban lasts, so executing a batch needs no knowledge of
-/// earlier ones.
+/// An item of a batch_limits record. The requests and calls of one message type to one actor, or to all of its type,
+/// are skipped. The leader repeats the record in each batch while a ban lasts, so executing a batch needs no knowledge
+/// of earlier ones.
 struct HandlerBan {
   static constexpr std::size_t max_per_record = 64;
 

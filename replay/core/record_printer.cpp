@@ -78,8 +78,8 @@ std::string kind_name(RecordKind kind) {
       return "lookup";
     case RecordKind::resolve:
       return "resolve";
-    case RecordKind::ban:
-      return "ban";
+    case RecordKind::batch_limits:
+      return "batch_limits";
     case RecordKind::unban:
       return "unban";
     case RecordKind::history_break:
@@ -145,7 +145,7 @@ nlohmann::json control_fields(const RecordView& record) {
     const auto& resolve = decode<control::Resolve>(payload.data());
     return {{"call", resolve.call()}, {"resolution", control::EnumNameResolution(resolve.resolution())}};
   }
-  if (kind == RecordKind::ban) {
+  if (kind == RecordKind::batch_limits) {
     nlohmann::json handlers = nlohmann::json::array();
     for (const HandlerBan& ban : HandlerBan::all_in(payload))
       handlers.push_back({{"actor_type", ban.actor_type},
@@ -256,7 +256,7 @@ Result<void> RecordPrinter::check_filter() const {
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
-        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban, RecordKind::history_break,
+        RecordKind::lookup, RecordKind::resolve, RecordKind::batch_limits, RecordKind::unban, RecordKind::history_break,
         RecordKind::block, RecordKind::unblock, RecordKind::compact})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;

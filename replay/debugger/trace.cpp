@@ -177,8 +177,8 @@ const char* why_no_handler(RecordKind kind) {
       return "closes a client session; the timers of at_session_end() fire after it, so trace a range to see them";
     case RecordKind::skip:
       return "is an instruction to skip a handler call";
-    case RecordKind::ban:
-      return "lists the handlers that are banned in its batch";
+    case RecordKind::batch_limits:
+      return "limits its batch: it lists the banned handlers, and bounds the stored replies";
     case RecordKind::unban:
       return "is an operator's decision to end a ban";
     case RecordKind::block:

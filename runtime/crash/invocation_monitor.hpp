@@ -53,7 +53,7 @@ class InvocationMonitor {
   void end_batch() { marker_.next_batch = context_.batch->index + 1; }
 
   [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
-  /// Applies the ban record of the current batch.
+  /// Applies the batch_limits record of the current batch.
   void set_bans(std::span<const HandlerBan> bans) {
     bans_ = bans;
     batch_has_skips_ = true;

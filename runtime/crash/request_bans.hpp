@@ -10,7 +10,7 @@
 /// 2. One handler on one actor, if no client caused the crash, or if different clients have crashed that handler.
 /// 3. One handler on all actors of a type, once it has been banned on several.
 ///
-/// The last two change the execution, so they take effect only through the leader's ban records (HandlerBan).
+/// The last two change the execution, so they take effect only through the leader's batch_limits records (HandlerBan).
 ///
 /// Thread-safe. Without a ban, a request costs one atomic load.
 
@@ -59,7 +59,7 @@ class RequestBans {
   /// Returns the causes of the bans that unban() has ended.
   [[nodiscard]] std::vector<InvocationId> unbanned() const;
   [[nodiscard]] std::vector<ActiveBan> active(std::int64_t now_ns) const;
-  /// Returns the payload of a ban record.
+  /// Returns the payload of a batch_limits record.
   [[nodiscard]] std::vector<HandlerBan> handler_bans(std::int64_t now_ns) const;
   /// Adds the memory that a trap has leaked. Returns true if it has leaked any, and the sum exceeds the limit.
   [[nodiscard]] bool add_leak(std::int64_t bytes);

@@ -151,7 +151,7 @@ class Executor {
 
   [[nodiscard]] ActorStore& actors() { return host_.actors(); }
   void begin(const BatchView& batch);
-  [[nodiscard]] bool read_bans(const BatchView& batch);
+  [[nodiscard]] bool read_limits(const BatchView& batch);
   void begin_quiet(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
   [[nodiscard]] bool advance();

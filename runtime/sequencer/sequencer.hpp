@@ -163,7 +163,7 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool has_reached_activation() const;
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
-  /// Begins each further batch of requests or timers with a ban record, unless `bans` is empty.
+  /// Begins each further batch of requests or timers with a batch_limits record, unless `bans` is empty.
   void set_bans(std::vector<HandlerBan> bans) { bans_ = std::move(bans); }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] bool has_open_records() const { return record_count_ != 0; }
@@ -196,7 +196,7 @@ class Sequencer final : public Agent {
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
   [[nodiscard]] std::byte* claim_in_open_batch(std::size_t payload_bytes);
-  void append_bans(std::size_t next_bytes);
+  void append_limits(std::size_t next_bytes);
   void pad_buffer(std::uint64_t index, std::size_t payload_bytes);
   void seal();
   [[nodiscard]] bool append_and_seal(RecordKind kind, std::span<const std::byte> payload);

@@ -105,7 +105,7 @@ def test_a_handler_that_a_timer_calls_is_banned_until_an_operator_ends_the_ban(d
         assert "is banned on the actor that crashed" in node.status()["alerts"][-1]
         assert Redis(node.port("resp")).ask("ADD", 1) == 1
         node.stop()
-    assert "first_key" in run(poison, "journal", "dump", data, "--type", "ban")
+    assert "first_key" in run(poison, "journal", "dump", data, "--type", "batch_limits")
     run(poison, "verify", "--replay", "--data", data)
     with serve(data, on_crash="skip", env=fixed) as node:
         unban = lockstep, "recover", "unban", invocation, "--admin", node.addresses["admin"]

@@ -177,6 +177,9 @@ class Executor {
   [[nodiscard]] bool has_reached_breakpoint() const;
   void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
   void run_control_record(const RecordHeader& header);
+  void run_lookup(const RecordView& record);
+  void run_resolve(const RecordView& record);
+  void run_compact(const RecordView& record);
   void run_break(const HistoryBreak& next);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);

@@ -13,6 +13,7 @@ server_sources = files(
   'admin/member_state.cpp',
   'admin/metrics.cpp',
   'admin/node_status.cpp',
+  'admin/operator_record.cpp',
   'admin/dispute_replay.cpp',
   'admin/unfence_api.cpp',
   'config/client_ports.cpp',

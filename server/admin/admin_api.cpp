@@ -27,6 +27,7 @@
 #include "server/admin/compact_api.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
+#include "server/admin/operator_record.hpp"
 #include "server/admin/unfence_api.hpp"
 
 namespace lockstep {
@@ -321,7 +322,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
     return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon, discard or fail");
   const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
-  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader();
+  if (!node.accepts_records()) return not_leader();
   const Address& actor = path->actor;
   const HostHandle host = node.state.execution().host(node.state.execution().owner(actor));
   const StuckHandlers& stuck = host.stuck_handlers();
@@ -342,25 +343,19 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
         ErrorCode::usage,
         fmt::format("call {} cannot be discarded, because another group awaits its outcome; remove the cause", id));
 
-  flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateResolve(fbb, *number, *resolution));
-  const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
-  RecordHeader header{.kind = RecordKind::resolve};
-  std::vector<std::byte> body = record_body(header, {}, actor, payload);
-  auto is_appended = node.log.replicator().append_record(header, std::move(body));
-  // The HTTP server closes the connection after 2 s.
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
-  if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader();
-  log(LogLevel::info, "admin", "an operator resolves {} {} with {}", noun_of(*found), id, parameters["resolution"]);
-
   // A retry of upgraded() leaves the list before that handler runs, and returns to it if the handler fails again.
   const bool is_queued = found->kind == StuckHandler::Kind::upgrade && *resolution == control::Resolution::retry;
   const auto has_ended = [&] {
     return !stuck.find(actor, timer) && (!is_queued || (host.queued_upgrades() == 0 && !stuck.find(actor, timer)));
   };
-  while (!has_ended() && std::chrono::steady_clock::now() < deadline)
-    std::this_thread::sleep_for(std::chrono::milliseconds(5));
-  if (has_ended()) return {};
+
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateResolve(fbb, *number, *resolution));
+  const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
+  const RecordReceipt receipt = append_operator_record(node, {RecordKind::resolve, payload, actor}, has_ended);
+  if (receipt == RecordReceipt::not_leader) return not_leader();
+  log(LogLevel::info, "admin", "an operator resolves {} {} with {}", noun_of(*found), id, parameters["resolution"]);
+  if (receipt == RecordReceipt::done) return {};
 
   const std::optional<StuckHandler> still = stuck.find(actor, timer);
   if (!still && !is_queued) return {};
@@ -411,8 +406,7 @@ Result<void> end_ban(const NodeView& node, Parameters& parameters) {
   const auto cause = InvocationId::parse(parameters["invocation"]);
   if (!cause || parameters.size() != 1)
     return fail(ErrorCode::usage, "invalid invocation; copy BATCH.SHARD.ORDINAL from `lockstep cluster status`");
-  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
-    return fail(ErrorCode::busy, node.not_leader_text());
+  if (!node.accepts_records()) return fail(ErrorCode::busy, node.not_leader_text());
   const auto is_banned = [&] {
     return std::ranges::count(active_bans(node), *cause, &RequestBans::ActiveBan::cause) != 0;
   };
@@ -420,12 +414,13 @@ Result<void> end_ban(const NodeView& node, Parameters& parameters) {
     return fail(
         ErrorCode::usage,
         fmt::format("invocation {} has no ban; `lockstep cluster status` lists the current ones", cause->text()));
-  const auto payload = object_bytes(*cause);
-  static_cast<void>(node.log.replicator().append_record({.kind = RecordKind::unban}, {payload.begin(), payload.end()}));
+
+  const RecordReceipt receipt =
+      append_operator_record(node, {RecordKind::unban, object_bytes(*cause)}, [&] { return !is_banned(); });
+  if (receipt == RecordReceipt::not_leader) return fail(ErrorCode::busy, node.not_leader_text());
   log(LogLevel::info, "admin", "an operator ends the ban of invocation {}", cause->text());
-  constexpr int max_wait_ms = 1500;  // The HTTP server closes the connection after 2 s.
-  for (int ms = 0; ms < max_wait_ms && is_banned(); ms += 5) std::this_thread::sleep_for(std::chrono::milliseconds(5));
-  if (is_banned()) return fail(ErrorCode::incomplete, "the ban has not ended yet; run the command again");
+  if (receipt == RecordReceipt::pending)
+    return fail(ErrorCode::incomplete, "the ban has not ended yet; run the command again");
   return {};
 }
 

@@ -52,6 +52,10 @@ struct NodeView {
   /// Returns the Raft status. If this member has stopped executing, its last executed batch is the applied index.
   [[nodiscard]] consensus::Status member_status() const;
   [[nodiscard]] bool is_status_stale() const;
+  /// Returns true on a standalone node, and on a leader that is ready for requests.
+  [[nodiscard]] bool accepts_records() const {
+    return log.member().leadership().sequencing.load(std::memory_order_relaxed);
+  }
   /// Explains why this node cannot append a record, and names the leader if that is known.
   [[nodiscard]] std::string not_leader_text() const;
 };

@@ -3,9 +3,7 @@
 
 #include <fmt/format.h>
 
-#include <chrono>
 #include <nlohmann/json.hpp>
-#include <thread>
 #include <vector>
 
 #include "base/json_text.hpp"
@@ -13,21 +11,9 @@
 #include "base/text.hpp"
 #include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/genesis.hpp"
+#include "server/admin/operator_record.hpp"
 
 namespace lockstep {
-namespace {
-
-void append_and_await_order(const NodeView& node, RecordKind kind, const BlockOrder& order) {
-  const auto payload = object_bytes(order);
-  static_cast<void>(node.log.replicator().append_record({.kind = kind}, {payload.begin(), payload.end()}));
-  if (node.env.config.is_simulated) return;
-  // The HTTP server closes the connection after 2 s.
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(1);
-  while (!node.state.execution().blocked().find_receipt(kind, order) && std::chrono::steady_clock::now() < deadline)
-    std::this_thread::sleep_for(std::chrono::milliseconds(2));
-}
-
-}  // namespace
 
 std::string handle_block_request(const NodeView& node, const std::string& verb,
                                  std::map<std::string, std::string> parameters) {
@@ -44,12 +30,13 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
   const RecordKind kind = verb == "block" ? RecordKind::block : RecordKind::unblock;
   const BlockOrder order{principal, *attempt};
   const BlockedPrincipals& blocked = node.state.execution().blocked();
-  if (!blocked.find_receipt(kind, order)) {
-    if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
+  const auto has_executed = [&] { return blocked.find_receipt(kind, order).has_value(); };
+  if (!has_executed()) {
+    if (append_operator_record(node, {kind, object_bytes(order)}, has_executed) == RecordReceipt::not_leader)
       return reply("not_leader", node.not_leader_text());
     log(LogLevel::info, "admin", "an operator {}s principal {}", verb, principal);
-    append_and_await_order(node, kind, order);
   }
+
   const auto receipt = blocked.find_receipt(kind, order);
   if (!receipt) return reply("incomplete", "the change has not been committed and executed yet");
   if (receipt->was_full)

@@ -17,7 +17,7 @@
 
 namespace lockstep {
 
-/// Handles the verbs "block" and "unblock". Waits up to a second for the record, except in a simulation.
+/// Handles the verbs "block" and "unblock". May block, as append_operator_record() does.
 [[nodiscard]] std::string handle_block_request(const NodeView& node, const std::string& verb,
                                                std::map<std::string, std::string> parameters);
 

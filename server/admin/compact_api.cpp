@@ -5,8 +5,6 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
-#include <utility>
-#include <vector>
 
 #include "base/json_text.hpp"
 #include "base/log.hpp"
@@ -14,6 +12,7 @@
 #include "replay/core/actor_names.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"
+#include "server/admin/operator_record.hpp"
 
 namespace lockstep {
 namespace {
@@ -56,13 +55,12 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
   page["attempt"] = parameters["attempt"];
 
   if (is_new) {
-    if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
-      return reply("not_leader", node.not_leader_text());
+    if (!node.accepts_records()) return reply("not_leader", node.not_leader_text());
     if (const Result<void> fits = require_memory_for_copy(node, path->actor); !fits)
       return reply("rejected", fmt::format("cannot compact {}: {}", name, fits.error().message));
-    RecordHeader header{.kind = RecordKind::compact};
-    std::vector<std::byte> body = record_body(header, {}, path->actor, object_bytes(*attempt));
-    static_cast<void>(node.log.replicator().append_record(header, std::move(body)));
+    if (append_operator_record(node, {RecordKind::compact, object_bytes(*attempt), path->actor}) ==
+        RecordReceipt::not_leader)
+      return reply("not_leader", node.not_leader_text());
     log(LogLevel::info, "admin", "an operator compacts {}", name);
     return reply("waiting");
   }

@@ -15,6 +15,7 @@
 #include "base/text.hpp"
 #include "replay/core/bundle.hpp"
 #include "server/admin/admin_api.hpp"
+#include "server/admin/operator_record.hpp"
 
 namespace lockstep {
 
@@ -81,7 +82,7 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
       .cluster = state.identity().cluster_id.hex(),
       .data = node.env.config.data,
       .leader = node.log.replicator().status().leader,
-      .serves = node.log.member().leadership().sequencing.load(std::memory_order_relaxed),
+      .serves = node.accepts_records(),
       .executes = !state.is_log_only(),
       .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
       .last_batch = node.log.sealed_index(),
@@ -142,10 +143,10 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
   if (range.exists() && range.equal_batch >= range.last_batch)
     return fail(ErrorCode::usage, "the break has no batches");
   if (step == "break" && range.exists() && range.last_batch <= node.log.sealed_index()) {
-    log(LogLevel::warning, "admin", "recording a break in the history: {}", range.text());
-    const auto payload = object_bytes(range);
-    static_cast<void>(
-        node.log.replicator().append_record({.kind = RecordKind::history_break}, {payload.begin(), payload.end()}));
+    // The command plans again after each step, so it finds a new leader by itself.
+    const RecordReceipt receipt = append_operator_record(node, {RecordKind::history_break, object_bytes(range)});
+    if (receipt != RecordReceipt::not_leader)
+      log(LogLevel::warning, "admin", "recording a break in the history: {}", range.text());
   } else if (step == "fence" && node.env.is_member() && !node.state.is_log_only()) {
     node.log.replicator().order_fence(numbers["batch"]);
   } else if (step == "resume" || step == "fetch") {

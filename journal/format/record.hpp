@@ -73,14 +73,18 @@ struct RecordHeader {
   std::uint8_t flags = 0;      ///< 0 or record_flag_prefix.
   std::uint8_t key_units = 0;  ///< Size of the stored StringKey of the actor, in 16-byte units.
   std::uint8_t zero = 0;
+
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.
   std::uint64_t key = 0;           ///< As in Address.
+
   Requester requester = {};        ///< None if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
+
   /// In the first record of a batch, the limit on the stored replies of all users while the batch runs. 0 sets none.
   std::uint32_t user_reply_kib = 0;
+
   std::uint64_t seq = 0;          ///< Sequence number. The journal's records are numbered consecutively from 1.
   std::int64_t timestamp_ns = 0;  ///< Unix time assigned by the sequencer; never decreases.
 };

@@ -68,6 +68,7 @@ int Replicator::do_work(const Now& now) {
     deadline_ns_ = std::min(deadline_ns_, next_maintenance_ns_);
     return done;
   }
+
   const bool was_full = !context_.pool.can_open(context_.pool.sealed() + 1 + context_.pool.buffers() / 4);
   done += run_duty_cycle(now, polls_journal);
   // A completed write that commits nothing needs no further poll, unless another agent waits for its buffer.
@@ -81,7 +82,9 @@ int Replicator::do_work(const Now& now) {
   appender_.append_committed();
   postpone_maintenance(now);
 
-  if (appender_.batches_ahead() >= batches_per_step && !appender_.has_sealed() && awaits_input(now)) {
+  const bool has_time_for_engine =
+      appender_.batches_ahead() >= batches_per_step && !appender_.has_sealed() && awaits_input(now);
+  if (has_time_for_engine) {
     submit_to_engine();
     run_actions();
     report_durable();
@@ -106,6 +109,7 @@ inline bool Replicator::has_input() {
   // Drain network events even if the replicator has not started or has stopped.
   done += context_.peers.poll(now, *this);
   hash_secret_.poll();
+
   if (done == 0 && awaits_followers(now)) {
     release_buffers();
     deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
@@ -114,19 +118,24 @@ inline bool Replicator::has_input() {
     done += run_actions();
     // Without durability, the appends that have just run already count as stored.
     if (context_.writer.durability() == Durability::none) done += report_durable();
+
     done += publish_commit(now);
+
     const bool runs_maintenance = needs_maintenance(now);
     if (runs_maintenance) done += run_maintenance(now);
     done += skips_.lead();
     done += send_log(now);
     if (has_reads()) done += gate_.poll_read_index(now);
+
     if (runs_maintenance) publish_status();
     schedule_next_cycle(now, runs_maintenance);
   } else {
     is_steady_ = false;
   }
+
   if (context_.lost_index != 0) progress_.report_loss();
   done += context_.peers.flush();
+
   // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which
   // then notice the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
@@ -146,6 +155,7 @@ inline bool Replicator::awaits_followers(const Now& now) const {
 [[gnu::always_inline]] inline int Replicator::poll_journal(const Now& now) {
   const int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
+
   if (context_.writer.failure()) context_.state.fail_with(*context_.writer.failure());
   if (context_.state.has_ended()) return done + 1;  // The result of a background job can end it too.
   if (!context_.state.is_working() && !start()) deadline_ns_ = context_.writer.deadline_ns();
@@ -163,6 +173,7 @@ inline bool Replicator::awaits_followers(const Now& now) const {
 /// Starts the Raft engine. In a new cluster, returns false until the first batch is durable.
 [[gnu::noinline]] bool Replicator::start() {
   if (!appender_.persist_initial_log(stored_)) return false;
+
   context_.state.start();
   if (context_.is_log_only) context_.engine.may_lead(false);
   const Result<void> started = context_.engine.start(context_.state.now_ms(), std::move(stored_), update_);
@@ -202,6 +213,7 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
   if (kind == PeerFrameKind::append_reply) return on_append_reply(peer, LOCKSTEP_TRY(read_append_reply(body)));
   if (kind != PeerFrameKind::append_request) next_maintenance_ns_ = 0;
+
   switch (kind) {
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::served:
@@ -273,18 +285,22 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     context_.state.fail_with(error);
     return {};
   }
+
   log(LogLevel::error, "cluster", "{}", error.message);
   return fail(ErrorCode::corrupt, "peer violated the Raft protocol");
 }
 
 Result<void> Replicator::on_message(PeerMessage& message) {
   if (!context_.state.is_working()) return {};
+
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
-    if (request->previous_index <= context_.engine.status().commit_index && losses_.reveals_loss(*request)) return {};
+    const bool overlaps_committed = request->previous_index <= context_.engine.status().commit_index;
+    if (overlaps_committed && losses_.reveals_loss(*request)) return {};
     roster_.note_append_request();
     skips_.note_append_request(request->term, request->commit_index);
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
+
     // The queue can be full if it still holds the batches of an earlier connection or term. The leader resends.
     if (!appender_.has_room()) {
       request->entries.clear();
@@ -293,12 +309,15 @@ Result<void> Replicator::on_message(PeerMessage& message) {
     first_batch = request->previous_index + 1;
     learned_commit_index_ = std::max(learned_commit_index_, request->commit_index);
   }
+
   if (const auto* const offer = std::get_if<consensus::InstallRequest>(&message.message.body))
     learned_commit_index_ = std::max(learned_commit_index_, offer->snapshot.mark.index);
   if (snapshots_.take_offer(message.message)) return {};
+
   const auto done = context_.engine.receive(context_.state.now_ms(), std::move(message.message), update_);
   if (!done) return on_receive_error(done.error());
   check_commit_index();
+
   appender_.queue(update_, message.batches, first_batch);
   run_actions();
   if (appender_.has_actions()) appender_.keep_batches();
@@ -331,6 +350,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
   const consensus::Status& status = context_.engine.status();
   release_buffers();
   if (status.installing) return 0;
+
   int moved = 0;
   const std::uint64_t committed = appender_.committed_here();
   context_.writer.set_commit_index(committed);
@@ -347,6 +367,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
     postpone_maintenance(now);
     ++moved;
   }
+
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
   // The engine needs the applied index only to settle a new leader, and for maintenance.
   const bool must_report_applied =
@@ -362,6 +383,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
 /// of date.
 [[gnu::always_inline]] inline void Replicator::release_buffers() {
   if (context_.writer.truncating()) return;
+
   context_.pool.release(std::min(context_.writer.released_index(), context_.pool.sealed()));
   const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
   if (durable > context_.pool.durable().read()) context_.pool.publish_durable(durable);
@@ -382,7 +404,8 @@ inline std::uint64_t Replicator::timeout_ms() const {
   if (sender_.has_sent(leads ? status.last_index : 0)) return 0;
 
   const int done = sender_.poll(leads ? appender_.sendable_end() : 0);
-  if (done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
+  const bool needs_no_hint = done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read());
+  if (needs_no_hint) hint_due_ns_ = INT64_MAX;
   return done;
 }
 
@@ -391,6 +414,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
   const consensus::Status& status = context_.engine.status();
   const bool has_stable_role = (status.settled || status.role == Role::follower) && status.transferring_to == 0;
   is_steady_ = !ran_maintenance && has_stable_role && appender_.is_idle() && sender_.is_idle();
+
   // This cycle may have made work for a maintenance step that it skipped.
   const std::int64_t maintenance_ns = ran_maintenance
                                           ? maintenance_deadline_ns_
@@ -422,9 +446,12 @@ void Replicator::apply_update() {
   const consensus::Status& status = context_.engine.status();
   const bool has_led = was_leader_;
   was_leader_ = status.role == Role::leader;
+
   if (status.commit_index == checked_commit_index_) return;
   LOCKSTEP_CROSS_CHECK(status.commit_index > checked_commit_index_, "the commit index must not decrease");
   checked_commit_index_ = status.commit_index;
+
+  // A node that has not heard of this commit must have decided it as the leader.
   if (status.commit_index <= learned_commit_index_) return;
   LOCKSTEP_CROSS_CHECK(has_led || was_leader_, "a follower must commit only what a leader has committed");
   if (was_leader_)
@@ -434,6 +461,7 @@ void Replicator::apply_update() {
 bool Replicator::is_on_quorum(consensus::Index index) const {
   const consensus::Membership& members = context_.engine.membership();
   std::size_t missing = consensus::voter_count(members) / 2 + 1;
+
   for (const consensus::Member& member : members) {
     if (member.role != consensus::MemberRole::voter) continue;
     const consensus::Index stored =
@@ -466,24 +494,30 @@ inline void Replicator::postpone_maintenance(const Now& now) {
                   "the sequencer must end at the last batch in the pool");
   LOCKSTEP_ASSERT(!context_.is_log_only || !context_.leadership.sequencing.load(std::memory_order_relaxed),
                   "a log-only member must not accept requests");
+
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
   skips_.poll_votes();
+
   roster_.update();
   context_.writer.set_replicated(consensus::voter_count(context_.engine.membership()) > 1);
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
+
   repair_.verify_old_segments();
   repair_.reopen_if_corrupt();
+
   gate_.watch_clock(now);
   step_down();
   if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
     (void)transfer_leadership_to(successor);  // Retried later.
   if (const consensus::NodeId successor = divergence_.poll()) (void)transfer_leadership_to(successor);
+
   if (!losses_.lacks_batches()) repair_.poll_recovery();
   losses_.report_possible_loss();
   gate_.update();
+
   maintenance_deadline_ns_ =
       std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
   const bool has_more_work = done != 0 || snapshots_.progress();
@@ -499,9 +533,11 @@ int Replicator::keep_snapshots() {
   if (context_.state.has_ended()) return 0;
   // A start reads the trimmed entries and the real snapshot from the disk.
   if (compacted_index_ != 0 && divergence_.may_pass_on_log_soon()) context_.state.request_reopening();
+
   const bool may_trim = context_.is_standalone || (context_.is_log_only && !divergence_.needs_whole_log());
   const int compacted = may_trim && !context_.state.has_ended() ? compact_engine_log() : 0;
   if (context_.is_log_only) return compacted;
+
   const auto kept = snapshots_.retain(lacks_space(), update_);
   accept(kept ? Result<void>{} : std::unexpected(kept.error()));
   return compacted + kept.value_or(0) + run_actions();
@@ -515,6 +551,7 @@ int Replicator::compact_engine_log() {
   if (applied < compacted_index_ + remembered) return 0;
   auto mark = context_.engine.mark(applied);
   if (!mark) return 0;  // The entry at `applied` is not durable yet.
+
   compacted_index_ = applied;
   context_.has_snapshot_before_fence = false;
   accept(context_.engine.snapshot_taken(context_.state.now_ms(), {std::move(*mark), {}}, remembered, update_));
@@ -528,11 +565,14 @@ int Replicator::fetch_snapshot() {
   auto offer = snapshots_.take_downloaded();
   if (!offer) return done;
   if (snapshots_.adopt_state(std::get<consensus::InstallRequest>(offer->body).snapshot.mark.index)) return done + 1;
+
   const auto taken = context_.engine.receive(context_.state.now_ms(), std::move(*offer), update_);
-  if (!taken && taken.error().code == ErrorCode::corrupt)
+  const bool is_fault_of_peer = !taken && taken.error().code == ErrorCode::corrupt;
+  if (is_fault_of_peer) {
     log(LogLevel::error, "cluster", "{}", taken.error().message);
-  else
+  } else {
     accept(taken);
+  }
   return done + 1 + run_actions();
 }
 
@@ -556,6 +596,7 @@ int Replicator::append_operator_records(const Now& now) {
     }
     is_appended.set_value(leads);
   }
+
   has_operator_records_.store(false, std::memory_order_relaxed);
   return 1;
 }
@@ -565,6 +606,7 @@ int Replicator::append_operator_records(const Now& now) {
 Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members) {
   const std::vector<std::byte> payload = encode(members);
   Sequencer& sequencer = context_.sequencer;
+
   if (context_.is_standalone)
     return fail(ErrorCode::usage,
                 "cannot change the membership: this node has no peer port; restart it with a [cluster] section, as "
@@ -575,6 +617,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
   if (skips_.is_voting())
     return fail(ErrorCode::busy, "cannot change the membership while the members vote on a skip; start all members");
+
   for (const consensus::Member& member : members) {
     const bool is_promoted =
         member.role == consensus::MemberRole::voter && !consensus::is_voter(context_.engine.membership(), member.id);
@@ -584,22 +627,27 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
                                                                       : "it is not connected; check that it is running";
     return fail(ErrorCode::busy, fmt::format("cannot promote node {}: {}", member.id, reason));
   }
+
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
   const bool is_next_entry = context_.state.is_working() && context_.engine.status().last_index + 1 == index;
   if (!is_next_entry || !context_.pool.can_open(index)) return std::nullopt;
+
   // Keep a quarter of the batch buffers free for the no-op entries of future leaders. The sequencer applies the same
   // limit to client batches.
-  if (index > context_.pool.committed().read() + context_.pool.buffers() - context_.pool.buffers() / 4)
-    return std::nullopt;
+  const std::uint32_t max_uncommitted = context_.pool.buffers() - context_.pool.buffers() / 4;
+  if (index > context_.pool.committed().read() + max_uncommitted) return std::nullopt;
+
   const auto given = context_.engine.change_membership(context_.state.now_ms(), members, update_);
   if (!given) return std::unexpected(given.error());
   LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
+
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
   LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
   sequencer.set_sequencing(context_.leadership.sequencing.load(std::memory_order_relaxed));
+
   appender_.adopt_last_batch();
   sender_.drop_removed_peers();
   apply_update();
@@ -620,12 +668,14 @@ void Replicator::seal_last_checkpoint() {
 }
 
 Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
-  if (context_.peers.is_connected(node) && progress_.health().has_wrong_clock(node))
+  const bool has_wrong_clock = context_.peers.is_connected(node) && progress_.health().has_wrong_clock(node);
+  if (has_wrong_clock)
     return fail(
         ErrorCode::usage,
         fmt::format(
             "cannot transfer leadership: the clock of node {} differs from the majority; check its time service",
             node));
+
   seal_last_checkpoint();
   LOCKSTEP_TRY(transfer_.start(context_.state.now_ms(), node, update_));
   apply_update();
@@ -636,10 +686,12 @@ void Replicator::step_down() {
   const consensus::Status& status = context_.engine.status();
   const bool must_transfer = transfer_.is_requested() && status.role == Role::leader && status.transferring_to == 0;
   if (!must_transfer) return;
+
   seal_last_checkpoint();
   const auto started = transfer_.start(context_.state.now_ms(), 0, update_);
   if (!started && consensus::voter_count(context_.engine.membership()) > 1)
     log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", started.error().message);
+
   apply_update();
   publish_status();
   transfer_.clear_request();
@@ -656,14 +708,18 @@ void Replicator::begin_drain() {
 
 bool Replicator::is_drained() {
   if (failed() || wants_reopening()) return true;
+
   if (context_.is_standalone) {
     if (context_.is_log_only) return true;
     BatchPool& pool = context_.pool;
     // No client waits for the batches that a full disk holds up, once the perimeters have stopped.
-    if (lacks_space() && pool.committed().read() == pool.durable().read()) return true;
+    const bool is_stuck_on_disk = lacks_space() && pool.committed().read() == pool.durable().read();
+    if (is_stuck_on_disk) return true;
+
     const std::uint64_t sealed = context_.sequencer.has_last_checkpoint() ? pool.sealed() : UINT64_MAX;
     return pool.executed_by_all() == sealed && pool.durable().read() == sealed;
   }
+
   // A member waits only for the leadership transfer, because its pending batches may never commit.
   // Read the request flag before the status. step_down() publishes the status before it clears the flag, so in this
   // order at least one of the two shows a pending transfer.

@@ -78,6 +78,7 @@ class BatchPool {
   /// Returns the writable buffer of batch `index`: max_batch_bytes long and 4096-aligned.
   [[nodiscard]] std::byte* payload(std::uint64_t index) { return buffer(index); }
   [[nodiscard]] BatchHeader& header(std::uint64_t index) { return headers_[index & mask_]; }
+
   /// Returns where to store the sector hashes of batch `index`, whose payload has this size. See hash_payload().
   [[nodiscard]] std::span<std::uint32_t> sector_hashes(std::uint64_t index, std::size_t payload_bytes) {
     return {&sector_hashes_[(index & mask_) * sector_count(options_.max_batch_bytes)], sector_count(payload_bytes)};
@@ -89,8 +90,10 @@ class BatchPool {
     const BatchView batch = view(index);
     return {batch.header, batch.payload, sector_hashes(index, batch.payload.size())};
   }
+
   /// Returns the flag that requests a snapshot after batch `index`. Set it before publish_sealed().
   [[nodiscard]] bool& snapshot_wanted(std::uint64_t index) { return flags_[index & mask_].snapshot_wanted; }
+
   /// Brings the start of the next batch's buffer into this core's cache, so that the first writes to it do not stall.
   /// Other cores may still cache that memory from an earlier batch. Call once per batch, with the next batch's index.
   void prefetch(std::uint64_t index) {
@@ -99,6 +102,7 @@ class BatchPool {
     prefetch_for_write(&header(index));
     prefetch_for_write(&header(index).prev_chain);
   }
+
   /// Publishes batch `index` to the readers. The batch is immutable afterwards.
   void publish_sealed(std::uint64_t index) {
     LOCKSTEP_ASSERT(index == sealed() + 1, "batches must be sealed in order");
@@ -146,6 +150,7 @@ class BatchPool {
     LOCKSTEP_ASSERT(index <= committed_.read(), "only a committed batch may be executed");
     executed_[executor].publish(index);
   }
+
   /// Returns the index of the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t executed_by_all() const {
     std::uint64_t slowest = executed_.front().read();
@@ -163,16 +168,18 @@ class BatchPool {
     return memory_.data() + ((index & mask_) + 1) * stride_ - options_.max_batch_bytes;
   }
 
+  struct Flags {
+    bool snapshot_wanted = false;
+  };
+
   Options options_;
   std::uint64_t mask_;
   std::size_t stride_;
   Region memory_;
-  struct Flags {
-    bool snapshot_wanted = false;
-  };
   std::vector<BatchHeader> headers_;
   std::vector<std::uint32_t> sector_hashes_;
   std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
+
   std::uint64_t read_index_;  ///< Last batch known to be released by all readers. Used only by the sequencer thread.
   std::uint64_t released_ = 0;
   SharedCursor sealed_;

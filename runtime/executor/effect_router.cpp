@@ -54,6 +54,7 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
     LOCKSTEP_ASSERT(ring->max_frame_bytes() >= sizeof(ReplyFrame) + genesis.message_bytes + sizeof(std::uint64_t),
                     "reply ring must fit the largest message");
   }
+
   const std::uint32_t executors = options_.placement->executors();
   if (executors == 1 || !options_.has_sends) return;
   LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == executors,
@@ -76,7 +77,7 @@ void EffectRouter::route_request(std::span<const std::byte> effects, const Deliv
     }
     effects = object_bytes(empty_reply);
   } else if (frame_at<EffectHeader>(effects).kind == EffectKind::send && !has_reply(effects)) {
-    await_reply(request);
+    await_reply(request);  // A later handler may reply.
   }
   route(effects, request, shard, stored);
 }
@@ -87,6 +88,7 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
     const auto& effect = *reinterpret_cast<const EffectHeader*>(at);
     const std::byte* const next = at + effect.size();
     const std::uint64_t hash = effect_hash(effect, cause.requester, cause.request);
+
     // Several actors may reply to one request. Its origin chooses the first reply, which makes the choice
     // deterministic.
     const bool goes_to_shard =
@@ -95,8 +97,10 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
                                          : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
     if (!is_routed) [[unlikely]]
       return block({at, end}, cause, shard);
+
     // Only the node that has the connection knows when the request of a connection needs an empty reply.
-    if (effect.kind != EffectKind::nothing || cause.requester.is_deduplicated()) shard.add_effect(hash);
+    const bool is_known_to_all = effect.kind != EffectKind::nothing || cause.requester.is_deduplicated();
+    if (is_known_to_all) shard.add_effect(hash);
     at = next;
   }
 }
@@ -107,6 +111,7 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
   own.target = sender;
   route(sends, own, shard);
   LOCKSTEP_ASSERT(!is_blocked_, "a single executor must have room for every actor message");
+
   // Pausing only the sender's shard would not slow the transactions that invoke it.
   if (const std::uint32_t first = shard_of(cause.target, shards_); first != shard.number)
     backlog_.charge(first, cause.cause_seq, sends.size());
@@ -123,6 +128,7 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
   progress_ += static_cast<std::uint64_t>(sent - unsent_.begin());
   unsent_.erase(unsent_.begin(), sent);
   if (!unsent_.empty()) return false;
+
   is_blocked_ = false;
   if (const UnroutedEffects rest = std::exchange(unrouted_, {}); !rest.effects.empty()) {
     route(rest.effects, rest.cause, *rest.shard);
@@ -139,8 +145,11 @@ inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& c
     send_reply({.route = cause.requester.connection(), .seq = cause.cause_seq}, cause.request, reply);
     return true;
   }
+
+  // Only the first reply to a request counts. After it, the request is no longer running.
   if (stored == nullptr) stored = sessions_.find_running(cause.requester, cause.request, cause.origin);
   if (stored == nullptr) return true;
+
   if (!sessions_.store(*stored, reply, hash)) return false;
   sessions_.for_each_recipient(*stored, cause.cause_seq,
                                [&](const Recipient& to) { send_reply(to, cause.request, reply); });
@@ -184,7 +193,9 @@ inline void EffectRouter::send_to(const Recipient& to, const ReplyFrame& frame, 
 /// Inlined, so that a frame without a sequence number runs no code for `seq`, which is then 0.
 [[gnu::always_inline]] inline void EffectRouter::send_or_block(const ReplyFrame& frame, const std::byte* payload,
                                                                std::uint64_t seq) {
-  if (frame.route == RouteId::none || !options_.own_routes.contains(frame.route)) return;
+  const bool has_connection_here = frame.route != RouteId::none && options_.own_routes.contains(frame.route);
+  if (!has_connection_here) return;
+
   if (unsent_.empty() && try_send(frame, payload, seq)) return;
   unsent_.push_back({frame, payload, seq});
   is_blocked_ = true;
@@ -202,6 +213,7 @@ inline std::size_t EffectRouter::ring_of(RouteId route) const {
   const std::uint32_t length = frame.length + (has_seq ? std::uint32_t{sizeof seq} : 0);
   const std::span<std::byte> buffer = options_.replies[ring_of(frame.route)]->claim(sizeof frame + length);
   if (buffer.empty()) return false;
+
   // Copy field by field: one wide load of a freshly written struct would stall on store forwarding.
   ::new (static_cast<void*>(buffer.data())) ReplyFrame{frame.route,   frame.request, frame.message_type, length,
                                                        frame.outcome, has_seq,       frame.replies,      frame.detail};
@@ -222,6 +234,7 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
     const std::size_t bytes = offsetof(Envelope, effect) + effect_size + key.size() + padded_bytes(request.size());
     std::byte* const space = claim_message(shard, cause.cause_seq, bytes);
     if (space == nullptr) return false;
+
     auto& message = *reinterpret_cast<Envelope*>(space);
     copy_cause(message, cause);
     message.sender_key = cause.target.key;
@@ -231,14 +244,17 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
     message.sender_key_units = static_cast<std::uint8_t>(key.size() / 16);
     message.zero = 0;
     message.trailer_bytes = static_cast<std::uint32_t>(key.size() + request.size());
+
     std::memcpy(&message.effect, &effect, effect_size);
     std::byte* const trailer = space + offsetof(Envelope, effect) + effect_size;
     if (!key.empty()) std::memcpy(trailer, key.data(), key.size());
     if (!request.empty()) std::memcpy(trailer + key.size(), request.data(), padded_bytes(request.size()));
+
     backlog_.note_sent(from, cause, bytes, effect.trap != TrapKind::none);
     if (!peers_.empty()) count_unpublished();
     return true;
   };
+
   if (!cause.target.string_key.empty()) [[unlikely]]
     return put(cause.target.string_key.stored());
   return put({});
@@ -248,12 +264,14 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
 inline std::byte* EffectRouter::claim_message(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes) {
   const std::uint32_t owner = peers_.empty() ? options_.index : options_.placement->executor_of(shard);
   if (owner == options_.index) return sending_->add(cause_seq, bytes);
+
   const std::span<std::byte> buffer = peers_[owner < options_.index ? owner : owner - 1].outbound->claim(bytes);
   return buffer.empty() ? nullptr : buffer.data();
 }
 
 inline void EffectRouter::count_unpublished() {
-  if (++unpublished_ == publish_interval) publish();
+  ++unpublished_;
+  if (unpublished_ == publish_interval) publish();
 }
 
 [[gnu::noinline]] void EffectRouter::publish() {
@@ -272,6 +290,7 @@ void EffectRouter::begin_batch(std::uint64_t batch) {
 [[gnu::noinline]] void EffectRouter::release_held() {
   const std::uint64_t before = released_;
   released_ = options_.gate != nullptr ? options_.gate->release(options_.gate->finished()) : batch_;
+
   if (released_ >= batch_) {
     for (ByteRing* ring : options_.replies) ring->publish();
     holds_replies_ = false;
@@ -283,6 +302,7 @@ void EffectRouter::begin_batch(std::uint64_t batch) {
   }
 }
 
+/// A ring that holds only replies of the running batch would never get room, so those are released early.
 void EffectRouter::release_overflow() {
   if (unsent_.empty() || options_.gate == nullptr) return;
   const std::size_t ring = ring_of(unsent_.front().frame.route);
@@ -308,12 +328,15 @@ inline void EffectRouter::await_reply(const Delivery& request) {
 [[gnu::noinline]] void EffectRouter::mark_answered(const Delivery& cause) {
   const auto found = std::ranges::lower_bound(sessionless_, cause.cause_seq, {}, &Waiting::seq);
   if (found == sessionless_.end()) return;
-  if (found->requester == cause.requester && found->request == cause.request) found->is_answered = true;
+
+  const bool is_same_request = found->requester == cause.requester && found->request == cause.request;
+  if (is_same_request) found->is_answered = true;
 }
 
 bool EffectRouter::report_deferred(const Envelope& deferred) {
   std::byte* const space = claim_message(deferred.origin, 0, sizeof(Envelope));
   if (space == nullptr) return false;
+
   ::new (static_cast<void*>(space)) Envelope{.requester = deferred.requester,
                                              .request = deferred.request,
                                              .shard = static_cast<std::uint16_t>(deferred.origin),
@@ -332,6 +355,7 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
   for (const Mailbox::Entry& entry : received())
     carried_over_.emplace_back(entry.message->requester, entry.message->request, entry.message->shard);
   std::ranges::sort(carried_over_);
+
   const auto take = [&](const Waiting& each) {
     if (std::ranges::binary_search(carried_over_, std::tuple(each.requester, each.request, each.shard))) return false;
     unanswered.push_back(each);
@@ -340,10 +364,12 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
   std::erase_if(waiting_, [&](const Waiting& each) {
     return sessions_.find_running(each.requester, each.request, each.shard) == nullptr || take(each);
   });
+
   std::ranges::sort(unanswered);  // The order must not depend on whether the requests came from a snapshot.
   // A key that expired and was used again can be listed twice, but a snapshot lists it once.
   const auto request_of = [](const Waiting& each) { return std::tuple(each.requester, each.request, each.shard); };
   unanswered.erase(std::ranges::unique(unanswered, {}, request_of).begin(), unanswered.end());
+
   std::erase_if(sessionless_, [&](const Waiting& each) { return each.is_answered || take(each); });
 }
 
@@ -368,12 +394,14 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
 
 bool EffectRouter::close_pass() {
   if (peers_.empty()) return true;
+
   for (; next_report_ < peers_.size(); ++next_report_) {
     const std::span<std::byte> buffer = peers_[next_report_].outbound->claim(sizeof(PassReport));
     if (buffer.empty()) return false;
     std::memcpy(buffer.data(), &backlog_.report(), sizeof(PassReport));
     ++progress_;
   }
+
   publish();
   next_report_ = 0;
   return true;
@@ -381,11 +409,13 @@ bool EffectRouter::close_pass() {
 
 std::optional<PassReport> EffectRouter::finish_pass() {
   if (!peers_.empty()) take_inbound();
+
   PassReport all = backlog_.report();
   for (const Peer& peer : peers_) {
     if (peer.passes_closed <= pass_) return std::nullopt;
     all.merge(peer.reports[pass_ % 2]);
   }
+
   if (all.has_sent()) sending_->sort(all.out_of_order);
   ++pass_;
   sending_ = &mailboxes_[pass_ % 2];

@@ -150,6 +150,10 @@ class Executor {
   };
 
   [[nodiscard]] ActorStore& actors() { return host_.actors(); }
+  [[nodiscard]] bool is_debugged() const {
+    return observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
+           pause_invocation_.is_valid();
+  }
   void begin(const BatchView& batch);
   [[nodiscard]] bool read_limits(const BatchView& batch);
   void begin_quiet(const BatchView& batch);

@@ -16,19 +16,10 @@ http_sources += files(wslay_dep.found() ? 'http/websocket.cpp' : 'http/no_websoc
 openapi_sources = files(
   'http/openapi.cpp',
 )
-# This code is an object file of its own, so that only the programs that map Redis commands link it.
-redis_sources = files(
-  'redis/resp_codec.cpp',
-  'redis/resp_commands.cpp',
-  'redis/resp_parser.cpp',
-  'redis/resp_session.cpp',
-)
 openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, tool_pch_dep],
   override_options: tool_code, build_by_default: false)
-redis_lib = static_library('lockstep_redis', redis_sources, dependencies: [runtime_deps, pch_dep],
-  cpp_args: runtime_args, build_by_default: false)
 protocols_lib = static_library('lockstep_protocols', http_sources, dependencies: [runtime_dep, json_dep, wslay_dep, pch_dep],
-  objects: [openapi_lib.extract_all_objects(recursive: false), redis_lib.extract_all_objects(recursive: false)])
+  objects: openapi_lib.extract_all_objects(recursive: false))
 protocols_dep = declare_dependency(link_with: protocols_lib, dependencies: runtime_dep)
 
 protocols_tests = files(
@@ -37,8 +28,6 @@ protocols_tests = files(
   'http/session_test.cpp',
   'json/message_json_test.cpp',
   'json/quotes_test.cpp',
-  'redis/resp_codec_test.cpp',
-  'redis/resp_parser_test.cpp',
 )
 quotes_messages = custom_target(input: 'json/testing/quotes.fbs', kwargs: compile_schema)
 

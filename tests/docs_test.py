@@ -159,7 +159,7 @@ EXTRACTED = [
     ("guides/tutorial.md", r"diff\n", 4, "tutorial_test.py::test_tutorial"),
     ("reference/sdk.md", NAMED_FILE, 1, "sdk_test.py::test_cmake_project_and_pkg_config_client"),
 ]
-MANUAL = sorted((ROOT / "docs").rglob("*.md"))
+MANUAL = [*sorted((ROOT / "docs").rglob("*.md")), ROOT / "examples/kv/README.md"]
 FENCED = re.compile(r"(?ms)^ *```(.*?)^ *```$")
 
 

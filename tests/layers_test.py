@@ -28,7 +28,7 @@ LAYERS = {
     ],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
     "replay": ["core", "debugger", "checks export releases"],
-    "protocols": ["json", "http redis"],
+    "protocols": ["json", "http"],
     "runtime": [
         "ring",
         "memory",

@@ -41,7 +41,7 @@ NEEDED_BY = {
     "asan-rest": f"{LIBRARY} {SIMULATIONS} tools/*_test.cpp examples/*_test.cpp",
     "tsan": f"{BUILD} runtime/* server/* clients/cpp/* tools/load/*",
     "compilers": f"{SDK} runtime/executor/* tests/determinism/* !*_test.cpp",
-    "fuzz": f"{BUILD} actors/src/state/* actors/src/messages/* journal/* protocols/* runtime/authentication/* runtime/perimeter/* "
+    "fuzz": f"{BUILD} actors/src/state/* actors/src/messages/* journal/* protocols/* examples/kv/redis/* runtime/authentication/* runtime/perimeter/* "
     "runtime/cluster/transport/* tests/fuzz/* !*_test.cpp",
     "benchmarks": f"{SDK} *.hpp bench/* !*_test.cpp",
     "includes": "tools/lint/*",  # Also each header whose includes have changed.

@@ -58,7 +58,7 @@ load_dep = declare_dependency(link_with: load_lib, dependencies: clients_dep)
 
 tools_deps = [server_dep, clients_dep, parser_dep, load_dep]
 # base_lib comes first, so that the linker takes the extern templates from it. Otherwise it would add any object that
-# has a copy of one, such as the Redis protocol's. The installed library has the same order.
+# has a copy of one. The installed library has the same order.
 tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, tool_pch_dep],
   link_with: [base_lib, assets_lib],
   cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()), override_options: tool_code)

@@ -11,14 +11,11 @@
 #include <vector>
 
 #include "lockstep/application.hpp"
+#include "lockstep/detail/codec_factory.hpp"
 #include "lockstep/generator.hpp"
 #include "lockstep/load_command.hpp"
 
 namespace lockstep {
-
-namespace resp {
-struct Application;  // See lockstep/resp.hpp.
-}
 
 /// An application-defined subcommand.
 struct ProgramCommand {
@@ -29,7 +26,7 @@ struct ProgramCommand {
 
 /// Optional program features. The referenced objects must outlive run().
 struct Program {
-  const resp::Application* resp = nullptr;                            ///< Enables the Redis protocol if set.
+  detail::CodecFactory resp = nullptr;  ///< Serves the port `[node] resp`. Only examples/kv has such a codec.
   void (*load)(std::uint64_t index, LoadCommand& command) = nullptr;  ///< Enables `bench` and generates its requests.
   std::span<const ProgramCommand> commands = {};
   /// Identifies this version of the program. Raise it by 1 for each upgrade (docs/guides/upgrades.md).

@@ -6,5 +6,5 @@
 #include "kv_resp.hpp"
 
 int main(int argc, char** argv) {
-  return lockstep::run<kv::Database>(argc, argv, {.resp = &kv::resp_application});
+  return lockstep::run<kv::Database>(argc, argv, {.resp = lockstep::resp::serve(kv::resp_application)});
 }

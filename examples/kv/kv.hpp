@@ -5,7 +5,6 @@
 /// position on every replica and in every replay.
 
 #include <lockstep/actor.hpp>
-#include <lockstep/resp.hpp>
 
 #include <algorithm>
 #include <charconv>
@@ -16,6 +15,7 @@
 #include <string_view>
 #include <utility>
 
+#include "examples/kv/redis/resp.hpp"
 #include "kv_generated.h"
 #include "transaction.hpp"
 

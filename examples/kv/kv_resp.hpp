@@ -3,11 +3,11 @@
 
 /// Translates Redis commands to actor messages, and actor replies to RESP. Runs on the client network thread.
 
-#include <lockstep/resp.hpp>
+#include "examples/kv/redis/resp.hpp"
 
 namespace kv {
 
-/// docs/reference/redis.md lists the supported commands.
+/// examples/kv/README.md lists the supported commands.
 extern const lockstep::resp::Application resp_application;
 
 }  // namespace kv

@@ -9,7 +9,6 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
-#include "lockstep/resp.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {
@@ -180,7 +179,7 @@ Result<std::unique_ptr<Codec>> make_codec(std::size_t port, const NodeConfig& co
   if (port == ClientPort::http) return std::make_unique<http::HttpCodec>(context, web);
   std::optional<io::Endpoint> advertised;
   if (!config.advertise_resp.empty()) advertised = LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
-  return config.redis_commands->make_codec(*config.redis_commands, context, advertised ? &*advertised : nullptr);
+  return config.make_resp_codec(context, advertised ? &*advertised : nullptr);
 }
 
 }  // namespace lockstep

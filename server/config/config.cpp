@@ -579,7 +579,7 @@ Result<void> validate(const NodeConfig& config) {
   const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
   LOCKSTEP_TRY(parse_endpoint(config.listen));
-  if (!config.resp.empty() && config.redis_commands == nullptr)
+  if (!config.resp.empty() && config.make_resp_codec == nullptr)
     return reject("this program does not support the Redis protocol; remove [node] resp");
   if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
   LOCKSTEP_TRY(validate_admin(config));
@@ -658,7 +658,7 @@ std::string dump_config(const NodeConfig& config, DumpedKeys keys) {
   std::string out;
   std::string_view section;
   for (const Key& key : config_keys()) {
-    if (config.redis_commands == nullptr && std::string_view(key.name).ends_with("resp")) continue;
+    if (config.make_resp_codec == nullptr && std::string_view(key.name).ends_with("resp")) continue;
     if (keys == DumpedKeys::essential && !is_essential(key, config)) continue;
     if (section != key.section) {
       section = key.section;

@@ -23,6 +23,7 @@
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "journal/write/durability.hpp"
+#include "lockstep/detail/codec_factory.hpp"
 #include "runtime/authentication/signed_token.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/reactor.hpp"
@@ -36,10 +37,6 @@ class ClientAccess;
 class NextRelease;
 struct HttpRequest;
 struct HttpResponse;
-namespace resp {
-struct Application;
-}
-
 struct NodeConfig {
   std::string data;                       ///< Data directory.
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
@@ -157,8 +154,8 @@ struct NodeConfig {
   std::string admin_members;          ///< Admin addresses of all members, for the web console.
   std::string admin_ca_file;          ///< Path of the CA certificates that verify `admin_members`.
   std::string monitoring;             ///< Listen address for only /metrics, /livez and /readyz; empty disables it.
-  /// The program's Redis commands, or null. Not configurable from a file; `serve` sets it.
-  const resp::Application* redis_commands = nullptr;
+  /// Program::resp. Not configurable from a file; `serve` sets it.
+  detail::CodecFactory make_resp_codec = nullptr;
   /// Serves the web console. `admin` is the node's admin address. Not configurable from a file; `serve` sets it.
   std::function<HttpResponse(const HttpRequest&, const std::string& admin)> console;
 

@@ -6,7 +6,7 @@
 #include <algorithm>
 
 #include "base/testing/results.hpp"
-#include "lockstep/resp.hpp"
+#include "runtime/perimeter/codec.hpp"
 
 namespace lockstep::config_test {
 
@@ -54,8 +54,7 @@ TEST_CASE("a dump has all keys, but those of Redis only if the program has Redis
   NodeConfig config;
   CHECK_FALSE(dump_config(config).contains("Redis"));
   CHECK(dump_config(config).contains("buffers = 16"));
-  const resp::Application commands{};
-  config.redis_commands = &commands;
+  config.make_resp_codec = [](const CodecContext&, const io::Endpoint*) { return std::unique_ptr<Codec>(); };
   CHECK(dump_config(config).contains("advertise_resp = "));
   config.batch_buffers = 32;
   CHECK(dump_config(config).contains("[batches]\nbuffers = 32"));

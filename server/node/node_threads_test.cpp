@@ -45,7 +45,7 @@ NodeConfig threaded_config(const std::string& data) {
   config.data = data;
   config.listen = "127.0.0.1:0";
   config.resp = "127.0.0.1:0";
-  config.redis_commands = &kv::resp_application;
+  config.make_resp_codec = resp::serve(kv::resp_application);
   config.threads = "dedicated";
   config.executors = 2;
   config.perimeters = 2;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tests/divergence/corpus.hpp"
+#include "examples/kv/redis/resp.hpp"
 
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 #include <lockstep/test_kit.hpp>
 
@@ -49,5 +49,6 @@ constexpr lockstep::ProgramCommand commands[] = {{"kit", "Run one cause in TestK
 }  // namespace corpus
 
 int main(int argc, char** argv) {
-  return lockstep::run<corpus::Actor>(argc, argv, {.resp = &corpus::resp, .commands = corpus::commands});
+  return lockstep::run<corpus::Actor>(argc, argv,
+                                      {.resp = lockstep::resp::serve(corpus::resp), .commands = corpus::commands});
 }

@@ -6,8 +6,8 @@
 #include <string>
 #include <string_view>
 
+#include "examples/kv/redis/testing/bank_resp.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "protocols/redis/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::testing {

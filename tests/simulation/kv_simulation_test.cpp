@@ -45,8 +45,9 @@ struct Writer {
 };
 
 SimulatedNode& start(SimulatedMembers& simulation, std::uint32_t executors, std::uint64_t snapshot_every_bytes = 0) {
-  SimulatedNode& simulated = simulation.start_standalone(
-      {.executors = executors, .snapshot_every_bytes = snapshot_every_bytes, .resp = &kv::resp_application});
+  SimulatedNode& simulated = simulation.start_standalone({.executors = executors,
+                                                          .snapshot_every_bytes = snapshot_every_bytes,
+                                                          .resp = resp::serve(kv::resp_application)});
   REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
   return simulated;
 }

@@ -29,7 +29,7 @@ struct Client {
 struct Standalone {
   explicit Standalone(std::uint32_t executors = 1, const Application& program = application<kv::Database>())
       : simulation(program, MemoryDisk(1)),
-        node(simulation.start_standalone({.executors = executors, .resp = &kv::resp_application})) {}
+        node(simulation.start_standalone({.executors = executors, .resp = resp::serve(kv::resp_application)})) {}
 
   std::string ask(std::string_view commands) {
     client.send(commands);
@@ -46,7 +46,8 @@ struct Standalone {
 };
 
 struct Cluster {
-  explicit Cluster(std::uint64_t seed) : members(application<kv::Database>(), 3, seed, {}, 0, &kv::resp_application) {
+  explicit Cluster(std::uint64_t seed)
+      : members(application<kv::Database>(), 3, seed, {}, 0, resp::serve(kv::resp_application)) {
     REQUIRE(members.wait([&] { return members.all_caught_up(); }));
   }
   /// Connects a client to the leader, through the leader's second perimeter (client I/O thread) if it has one.

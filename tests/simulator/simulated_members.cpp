@@ -38,7 +38,7 @@ void randomize_shard_loads(MemoryDisk& disk, std::uint32_t shards, std::uint64_t
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
                                    EngineFaults faults, std::uint64_t snapshot_every_bytes,
-                                   const resp::Application* resp, Durability durability)
+                                   const detail::CodecFactory& resp, Durability durability)
     : releases_{{application.release(), &application}},
       random_(seed),
       clock_(1'700'000'000'000'000'000),
@@ -466,7 +466,8 @@ void SimulatedMembers::compare() {
   }
 }
 
-void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host) {
+void SimulatedMembers::open(std::uint32_t member, const detail::CodecFactory& resp, NodeConfig config,
+                            FakeNetwork* host) {
   Member& it = members_[member];
   it.clock = std::make_unique<MemberClock>(clock_);
   it.clock->step(it.clock_off_ns);

@@ -100,14 +100,14 @@ struct StandaloneOptions {
   std::uint32_t executors = 1;
   std::uint64_t snapshot_every_bytes = 0;
   Durability durability = Durability::fsync;
-  const resp::Application* resp = nullptr;
+  detail::CodecFactory resp = nullptr;
 };
 
 class SimulatedMembers {
  public:
   /// Starts a cluster. Members take a snapshot every `snapshot_every_bytes` of journal. 0 disables snapshots.
   SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed, EngineFaults faults = {},
-                   std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr,
+                   std::uint64_t snapshot_every_bytes = 0, const detail::CodecFactory& resp = nullptr,
                    Durability durability = Durability::fsync);
 
   /// Starts the members of a cluster that was created with none, so that its hooks apply from the first start. A `size`
@@ -328,7 +328,7 @@ class SimulatedMembers {
     std::optional<Crash> ended = {};  ///< Set by end_process(), which has saved `disk`, until the node is destroyed.
   };
 
-  void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host);
+  void open(std::uint32_t member, const detail::CodecFactory& resp, NodeConfig config, FakeNetwork* host);
   [[nodiscard]] bool is_intact(std::uint32_t member) const;
   void note_loss(std::uint32_t member);
   void poll_once(std::uint32_t member);
@@ -353,7 +353,7 @@ class SimulatedMembers {
   PeerFabric fabric_;
   EngineFaults faults_;
   std::uint64_t snapshot_every_bytes_;
-  const resp::Application* resp_ = nullptr;
+  detail::CodecFactory resp_ = nullptr;
   Durability durability_;
   ClusterOracle oracle_;
   std::vector<Member> members_;

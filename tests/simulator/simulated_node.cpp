@@ -45,14 +45,14 @@ const std::string& key_file() {
 
 }  // namespace
 
-SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
+SimulatedNode::SimulatedNode(const Application& application, const detail::CodecFactory& resp, NodeConfig config,
                              MemoryDisk disk, Clock& clock, FakeNetwork* host, ReleaseHandover* handover,
                              const std::function<void(MemoryDisk&)>& before_open)
     : disk_(std::move(disk)) {
   disk_.shuffle_completions();
   if (before_open) before_open(disk_);
   config.data = "/node";
-  config.redis_commands = resp;
+  config.make_resp_codec = resp;
   if (resp != nullptr) config.resp = "127.0.0.1:0";
   config.admin = "";
   // These are the automatic layouts of a small host and of a larger one.

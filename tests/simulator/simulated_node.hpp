@@ -24,7 +24,7 @@ class SimulatedNode {
   /// Starts a node on data directory "/node". Listener 0 serves the binary client
   /// protocol. A null `resp` disables the Redis protocol. `host` is the network of a member's first I/O thread, which
   /// also carries its peer connections. It is null for a standalone node.
-  SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
+  SimulatedNode(const Application& application, const detail::CodecFactory& resp, NodeConfig config, MemoryDisk disk,
                 Clock& clock, FakeNetwork* host, ReleaseHandover* handover = nullptr,
                 const std::function<void(MemoryDisk&)>& before_open = {});
   /// Resumes a stalled disk, because the node's destructor waits for in-flight I/O.

@@ -103,7 +103,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   auto flags = std::make_shared<ServeFlags>();
   cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
                                     [flags, &application] { return configure_and_serve(application, *flags); });
-  flags->options.config.redis_commands = program.resp;
+  flags->options.config.make_resp_codec = program.resp;
   if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) flags->config_file = path;
   command.text(
       "--config", &flags->config_file,

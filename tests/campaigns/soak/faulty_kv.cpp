@@ -9,5 +9,5 @@
 #include "tests/programs/poison/faulty.hpp"
 
 int main(int argc, char** argv) {
-  return lockstep::run<kv::Database, poison::Faulty>(argc, argv, {.resp = &kv::resp_application});
+  return lockstep::run<kv::Database, poison::Faulty>(argc, argv, {.resp = lockstep::resp::serve(kv::resp_application)});
 }

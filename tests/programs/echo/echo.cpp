@@ -5,7 +5,6 @@
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>
 #include <lockstep/client.hpp>
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
 #include <array>
@@ -15,6 +14,7 @@
 
 #include "drawing_generated.h"
 #include "echo_generated.h"
+#include "examples/kv/redis/resp.hpp"
 
 namespace echo {
 
@@ -115,5 +115,6 @@ int send_largest(std::uint16_t port, std::size_t bytes) {
 int main(int argc, char** argv) {
   if (argc == 4 && std::string_view(argv[1]) == "send")
     return echo::send_largest(static_cast<std::uint16_t>(std::stoi(argv[2])), std::stoul(argv[3]));
-  return lockstep::run<echo::Echo, echo::Unprintable>(argc, argv, {.resp = &echo::resp_application});
+  return lockstep::run<echo::Echo, echo::Unprintable>(argc, argv,
+                                                      {.resp = lockstep::resp::serve(echo::resp_application)});
 }

@@ -3,9 +3,9 @@
 /// A test application for `replay gdb` and `lint`. The tests find source lines by their comments.
 
 #include <lockstep/actor.hpp>
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
+#include "examples/kv/redis/resp.hpp"
 #include "tests/programs/inspected/linted.hpp"
 
 namespace inspected {
@@ -60,5 +60,6 @@ constexpr lockstep::resp::Application resp_application{
 }  // namespace inspected
 
 int main(int argc, char** argv) {
-  return lockstep::run<inspected::Store, inspected::Linted>(argc, argv, {.resp = &inspected::resp_application});
+  return lockstep::run<inspected::Store, inspected::Linted>(
+      argc, argv, {.resp = lockstep::resp::serve(inspected::resp_application)});
 }

@@ -3,5 +3,5 @@ inspected_messages = custom_target(input: 'inspected.fbs', kwargs: compile_schem
 inspected = []
 foreach level : ['0', '3']
   inspected += executable('inspected_O' + level, 'inspected.cpp', inspected_messages,
-    dependencies: [tools_dep, actor_code_dep], override_options: 'optimization=' + level)
+    dependencies: [redis_dep, tools_dep, actor_code_dep], override_options: 'optimization=' + level)
 endforeach

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "ledger.hpp"
+#include "examples/kv/redis/resp.hpp"
 
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
 #include <unistd.h>
@@ -78,7 +78,7 @@ int main(int argc, char** argv) {
   lockstep::Program program{.load = load};
   inject_fault();
   if (std::getenv("LEDGER_HOOK") != nullptr) ledger::hook_fault = misbehave;
-  program.resp = &redis_commands;
+  program.resp = lockstep::resp::serve(redis_commands);
   program.release = LEDGER_RELEASE;
   return lockstep::run<Branch>(argc, argv, program);
 }

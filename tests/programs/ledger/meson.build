@@ -4,7 +4,7 @@ ledger_dep = declare_dependency(sources: ledger_messages, include_directories: '
 ledgers = []
 foreach release : ['1', '2', '3']
   ledgers += executable('ledger-' + release, 'ledger.cpp', cpp_args: '-DLEDGER_RELEASE=' + release,
-    dependencies: [ledger_dep, tools_dep, cold_pch_dep], override_options: cold_code)
+    dependencies: [ledger_dep, redis_dep, tools_dep, cold_pch_dep], override_options: cold_code)
 endforeach
 ledger_client = executable('ledger_client', 'ledger_client.cpp', dependencies: [ledger_dep, clients_dep, actors_dep, cold_pch_dep],
   override_options: cold_code)

@@ -5,7 +5,6 @@
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>
 #include <lockstep/client.hpp>
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
 #include <csignal>
@@ -14,6 +13,7 @@
 #include <stdexcept>
 #include <string_view>
 
+#include "examples/kv/redis/resp.hpp"
 #include "poison_generated.h"
 #include "tests/programs/poison/faulty.hpp"
 
@@ -100,5 +100,6 @@ int print_total(const char* host, const char* port) {
 
 int main(int argc, char** argv) {
   if (argc == 4 && std::string_view(argv[1]) == "total") return poison::print_total(argv[2], argv[3]);
-  return lockstep::run<poison::Adder, poison::Faulty>(argc, argv, {.resp = &poison::resp_application});
+  return lockstep::run<poison::Adder, poison::Faulty>(argc, argv,
+                                                      {.resp = lockstep::resp::serve(poison::resp_application)});
 }

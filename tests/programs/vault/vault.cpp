@@ -3,12 +3,12 @@
 /// A test application with each kind of access, metrics and a cascade that never ends.
 
 #include <lockstep/actor.hpp>
-#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
 #include <cstdint>
 #include <span>
 
+#include "examples/kv/redis/resp.hpp"
 #include "vault_generated.h"
 
 namespace vault {
@@ -81,5 +81,5 @@ constexpr lockstep::resp::Application resp_application{.translate = translate, .
 }  // namespace vault
 
 int main(int argc, char** argv) {
-  return lockstep::run<vault::Vault, vault::Peer>(argc, argv, {.resp = &vault::resp_application});
+  return lockstep::run<vault::Vault, vault::Peer>(argc, argv, {.resp = lockstep::resp::serve(vault::resp_application)});
 }

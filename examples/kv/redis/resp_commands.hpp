@@ -7,8 +7,8 @@
 #include <functional>
 #include <string>
 
-#include "lockstep/resp.hpp"
-#include "protocols/redis/resp_session.hpp"
+#include "examples/kv/redis/resp.hpp"
+#include "examples/kv/redis/resp_session.hpp"
 #include "runtime/authentication/authentication.hpp"
 #include "runtime/io/network.hpp"
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "protocols/redis/resp_parser.hpp"
+#include "examples/kv/redis/resp_parser.hpp"
 
-#include "lockstep/resp.hpp"
+#include "examples/kv/redis/resp.hpp"
 
 namespace lockstep {
 namespace {

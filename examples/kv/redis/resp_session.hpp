@@ -12,8 +12,8 @@
 #include <utility>
 #include <vector>
 
-#include "lockstep/resp.hpp"
-#include "protocols/redis/resp_parser.hpp"
+#include "examples/kv/redis/resp.hpp"
+#include "examples/kv/redis/resp_parser.hpp"
 #include "runtime/perimeter/connection.hpp"
 
 namespace lockstep {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "protocols/redis/resp_commands.hpp"
+#include "examples/kv/redis/resp_commands.hpp"
 
 #include <fmt/format.h>
 

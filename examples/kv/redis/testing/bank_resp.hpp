@@ -5,7 +5,7 @@
 
 #include <string>
 
-#include "lockstep/resp.hpp"
+#include "examples/kv/redis/resp.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "runtime/testing/bank_application.hpp"
 
@@ -45,7 +45,7 @@ inline resp::Application bank_resp_application() {
 
 /// Adds a RESP listener to a perimeter on a fake network.
 inline void listen_for_resp(Perimeter& perimeter, const resp::Application& application = bank_resp_application()) {
-  const auto bound = perimeter.listen({}, application.make_codec(application, perimeter.codec_context(), nullptr));
+  const auto bound = perimeter.listen({}, resp::serve(application)(perimeter.codec_context(), nullptr));
   LOCKSTEP_ASSERT(bound.has_value(), "listen must succeed on a fake network");
 }
 

@@ -4,7 +4,7 @@
 #include <string>
 #include <vector>
 
-#include "protocols/redis/testing/bank_resp.hpp"
+#include "examples/kv/redis/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::resp_codec_test {

@@ -11,12 +11,12 @@
 #include <string_view>
 #include <utility>
 
+#include "examples/kv/redis/resp.hpp"
+#include "examples/kv/redis/resp_commands.hpp"
+#include "examples/kv/redis/resp_parser.hpp"
+#include "examples/kv/redis/resp_session.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "lockstep/resp.hpp"
 #include "lockstep/trap.hpp"
-#include "protocols/redis/resp_commands.hpp"
-#include "protocols/redis/resp_parser.hpp"
-#include "protocols/redis/resp_session.hpp"
 #include "runtime/authentication/authenticator.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/crash/crash_handler.hpp"
@@ -28,7 +28,7 @@
 
 namespace lockstep {
 
-/// Translates Redis commands into actor messages using the application's mapping (lockstep/resp.hpp) and
+/// Translates Redis commands into actor messages using the application's mapping (resp.hpp) and
 /// replies in command order. Commands such as PING are answered directly. Rejections and handler failures become error
 /// replies. A protocol error also closes the connection once earlier commands have completed.
 ///
@@ -479,9 +479,10 @@ std::string RespCodec::rejection_reply(wire::WireError error) {
   return fmt::format("-{} {}\r\n", code, rejection_text(error));
 }
 
-std::unique_ptr<Codec> detail::make_resp_codec(const resp::Application& application, const CodecContext& context,
-                                               const io::Endpoint* advertised) {
-  return std::make_unique<RespCodec>(application, context, advertised);
+detail::CodecFactory resp::serve(const resp::Application& application) {
+  return [application](const CodecContext& context, const io::Endpoint* advertised) {
+    return std::make_unique<RespCodec>(application, context, advertised);
+  };
 }
 
 }  // namespace lockstep

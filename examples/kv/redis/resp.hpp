@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Support for Redis clients. A node with a resp::Application serves RESP2 and RESP3
-/// (https://redis.io/docs/latest/develop/reference/protocol-spec/) in addition to the native protocol. translate()
-/// converts each command to one actor message, and render() converts the actor's reply to RESP. Replies are sent in
-/// command order. docs/reference/redis.md lists the built-in commands, such as PING and SELECT.
+/// Support for Redis clients. A program that passes `{.resp = resp::serve(application)}` to run() serves RESP2 and
+/// RESP3 (https://redis.io/docs/latest/develop/reference/protocol-spec/) in addition to the native protocol.
+/// translate() converts each command to one actor message, and render() converts the actor's reply to RESP. Replies are
+/// sent in command order. examples/kv/README.md lists the built-in commands, such as PING and SELECT.
 ///
 ///     void translate(resp::Command& command) {
 ///       if (command.name() == "GET" && command.has_arguments(1))
@@ -20,7 +20,6 @@
 #include <algorithm>
 #include <charconv>
 #include <cstdint>
-#include <memory>
 #include <optional>
 #include <span>
 #include <stdexcept>
@@ -28,25 +27,11 @@
 #include <string_view>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/codec_factory.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
-
-namespace lockstep {
-class Codec;
-struct CodecContext;
-namespace io {
-struct Endpoint;
-}
-namespace resp {
-struct Application;
-}
-namespace detail {
-std::unique_ptr<Codec> make_resp_codec(const resp::Application& application, const CodecContext& context,
-                                       const io::Endpoint* advertised);
-}
-}  // namespace lockstep
 
 namespace lockstep::resp {
 
@@ -254,8 +239,9 @@ struct Application {
   /// for each message. A native client can send the combined message too, so open it only to those who may send each
   /// of its parts.
   void (*combine)(Command& exec, const Address& actor, std::span<const Queued> messages) = nullptr;
-  /// Leave this unset. It is the only reference to the protocol's code, so other programs do not link that code.
-  decltype(&detail::make_resp_codec) make_codec = detail::make_resp_codec;
 };
+
+/// Returns the value of Program::resp that serves `application`.
+[[nodiscard]] detail::CodecFactory serve(const Application& application);
 
 }  // namespace lockstep::resp

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "protocols/redis/resp_session.hpp"
+#include "examples/kv/redis/resp_session.hpp"
 
 namespace lockstep {
 

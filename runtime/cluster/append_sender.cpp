@@ -111,7 +111,7 @@ void AppendSender::drop_removed_peers() {
   std::erase_if(streams_, [this](const Stream& stream) { return !context_.engine.progress(stream.peer); });
 }
 
-bool AppendSender::is_current(const Stream& stream) const {
+[[gnu::flatten]] bool AppendSender::is_current(const Stream& stream) const {
   const consensus::Status& status = context_.engine.status();
   return status.role == consensus::Role::leader && status.term == stream.term &&
          context_.peers.connection_to(stream.peer) == stream.connection;

@@ -134,9 +134,8 @@ PeerMesh::Peer* PeerMesh::owner(const Connection& connection) {
   return found == peers_.end() ? nullptr : &*found;
 }
 
-bool PeerMesh::is_connected(consensus::NodeId node) const {
-  const Peer* const peer = find_node(node);
-  return peer != nullptr && peer->connection != nullptr && peer->connection->channel->is_open();
+[[gnu::flatten]] bool PeerMesh::is_connected(consensus::NodeId node) const {
+  return connection_to(node).has_value();
 }
 
 bool PeerMesh::is_receiving(consensus::NodeId node, PeerFrameKind kind) const {
@@ -144,7 +143,9 @@ bool PeerMesh::is_receiving(consensus::NodeId node, PeerFrameKind kind) const {
 }
 
 std::optional<io::ConnectionId> PeerMesh::connection_to(consensus::NodeId node) const {
-  return is_connected(node) ? std::optional(find_node(node)->connection->id) : std::nullopt;
+  const Peer* const peer = find_node(node);
+  const bool is_open = peer != nullptr && peer->connection != nullptr && peer->connection->channel->is_open();
+  return is_open ? std::optional(peer->connection->id) : std::nullopt;
 }
 
 bool PeerMesh::lacks_hash_secret(consensus::NodeId node) const {

@@ -105,6 +105,7 @@ if not get_option('unit_only')
   test('layers', python, args: [pytest, files('layers_test.py')], suite: 'source')
   test('docs', python, args: [pytest, files('docs_test.py')], suite: 'source')
   test('toolchain', python, args: [pytest, files('toolchain_test.py')], suite: 'source')
+  test('build_progress', python, args: [pytest, files('build_progress_test.py')], suite: 'source')
   test('launcher', python, args: [pytest, files('launcher_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 300)
   test('stages', python, args: [pytest, files('stages_test.py')], suite: 'end_to_end', timeout: 300)
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,

@@ -203,8 +203,10 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   const Verification& verification = run.verification;
   if (verification.compared != 0)
-    fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
-               verification.compared, verification.compared + verification.not_recorded);
+    fmt::print(
+        "{}the replay matches {}{}\n", run.not_compared.empty() ? "OK: " : "",
+        pluralize(verification.compared, "recorded checkpoint"),
+        verification.not_recorded == 0 ? "" : fmt::format("; {} more were not recorded", verification.not_recorded));
   if (run.not_compared.empty() && verification.equal_up_to_batch < run.hashes.batch)
     fmt::print("note: the replayed batches after batch {} have no recorded hash, so their results are not verified\n",
                with_separators(verification.equal_up_to_batch));

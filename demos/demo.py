@@ -6,6 +6,7 @@ import ctypes
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -27,6 +28,10 @@ def bold(text):
 
 def heading(text):
     print("\n" + bold(text))
+
+
+def verdict(text):
+    print(bold(f"OK: {text}"))
 
 
 def show(program, *arguments):
@@ -89,9 +94,12 @@ class LocalCluster:
         return [node[port] for node in self.nodes]
 
     def show(self, *arguments):
-        """Prints a command and runs it in the cluster's directory."""
-        print("$", self.name, *arguments)
-        subprocess.run([self.program, *arguments], cwd=self.data, timeout=600, check=True)
+        """Prints a command, runs it in the cluster's directory, and returns the output that it has printed."""
+        print("$", self.name, shlex.join(arguments))
+        done = subprocess.run([self.program, *arguments], cwd=self.data, timeout=600, stdout=subprocess.PIPE, text=True)
+        print(done.stdout, end="")
+        done.check_returncode()
+        return done.stdout
 
     def wait_caught_up(self):
         """Waits until each node has executed the batches that any node had executed before."""

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of the commands' --json output that the console reads. See docs/reference/command-line.md.
+// The parts of the commands' --json output that the console reads.
 
 /** A value that JSON.stringify() prints exactly, even if it has 64-bit integers. */
 export type Exact = unknown;

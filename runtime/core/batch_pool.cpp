@@ -45,7 +45,11 @@ BatchPool::BatchPool(const Options& options)
 
 bool BatchPool::can_open(std::uint64_t index) {
   if (index - read_index_ <= options_.buffers) return true;
-  read_index_ = std::min(std::max(durable_.read(), released_), executed_by_all());
+
+  // released_ can decrease, when the journal borrows a buffer while it still has copies of earlier batches to write.
+  // The buffers of those batches stay free, and the sequencer may be filling one.
+  const std::uint64_t stored = std::max(durable_.read(), released_);
+  read_index_ = std::max(read_index_, std::min(stored, executed_by_all()));
   return index - read_index_ <= options_.buffers;
 }
 

@@ -563,4 +563,20 @@ TEST_CASE("a session expires despite records that the executors reject") {
   CHECK(sequencer.last_seq() == 2);
 }
 
+TEST_CASE("a buffer stays free when the journal later reports an earlier batch as released") {
+  BatchPool pool({.buffers = 4, .max_batch_bytes = small_batch_bytes});
+  for (std::uint64_t index = 1; index <= 4; ++index) pool.publish_sealed(index);
+  pool.publish_committed(4);
+  pool.publish_executed(0, 4);
+
+  // Without durability, the journal copies small batches, and releases them before it has written them.
+  pool.release(3);
+  REQUIRE(pool.can_open(5));
+
+  // It then borrows the buffer of a large batch, and reports only what it has written.
+  pool.release(0);
+  CHECK_FALSE(pool.can_open(8));
+  CHECK(pool.can_open(5));
+}
+
 }  // namespace lockstep::sequencer_test

@@ -86,7 +86,7 @@ std::vector<std::string> rclone_variables(std::string_view verb) {
   for (const char* name : {"RCLONE_S3_NO_CHECK_BUCKET", "RCLONE_GCS_NO_CHECK_BUCKET",
                            "RCLONE_AZUREBLOB_NO_CHECK_CONTAINER", "RCLONE_OOS_NO_CHECK_BUCKET"})
     if (verb != "mkdir") defaults.emplace_back(name, "true");
-  // The name of an upload is new, so rclone need not look for an older file.
+  // The name of an upload is almost always new, so rclone need not look for an older file.
   if (verb == "rcd") defaults.emplace_back("RCLONE_NO_CHECK_DEST", "true");
   std::vector<std::string> variables{"TZ=UTC"};
   for (const auto& [name, value] : defaults)
@@ -125,7 +125,7 @@ class RcloneStore final : public BackupStore {
 
     const std::string open_files = fmt::format(":local,copy_links:/proc/{}/fd", ::getpid());
     LOCKSTEP_TRY(transfer("operations/copyfile", open_files, std::to_string(source), first_name));
-    if (renames) LOCKSTEP_TRY(transfer("operations/movefile", location(), first_name, file.name));
+    if (renames) LOCKSTEP_TRY(rename(first_name, file.name));
     is_missing_.store(false, std::memory_order_relaxed);
     return {};
   }
@@ -154,6 +154,15 @@ class RcloneStore final : public BackupStore {
     const auto done =
         server_.call(command, {{"srcFs", from}, {"srcRemote", name}, {"dstFs", location()}, {"dstRemote", new_name}});
     if (!done) return with_location(done.error());
+    return {};
+  }
+
+  /// The server does not look for an older file, and some remotes refuse to replace one. Such a file exists if an
+  /// earlier attempt has succeeded without a reply. A process of its own does look, so it takes over after a failure.
+  Result<void> rename(const std::string& name, const std::string& new_name) {
+    if (transfer("operations/movefile", location(), name, new_name)) return {};
+
+    LOCKSTEP_TRY(rclone({"moveto", "--", path_of(name), path_of(new_name)}));
     return {};
   }
 

@@ -5,6 +5,7 @@ WebDAV server on loopback."""
 import contextlib
 import glob
 import hashlib
+import http.client
 import http.server
 import os
 import re
@@ -177,6 +178,51 @@ def test_uploads_share_one_rclone_until_it_dies(work):
 
         os.kill(server, signal.SIGKILL)
         load(node, 10)
+        check_restores_all(backup, "data")
+
+
+@contextlib.contextmanager
+def proxy_that_fails_after_a_rename():
+    """Stands before the remote "dav:". It performs the first rename, but reports a failure. Yields the renames."""
+    address, renames = os.environ["RCLONE_CONFIG_DAV_URL"].removeprefix("http://"), []
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def forward(self):
+            with contextlib.closing(http.client.HTTPConnection(address)) as upstream:
+                body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                upstream.request(self.command, self.path, body, dict(self.headers))
+                response = upstream.getresponse()
+                body = response.read()
+
+            if self.command == "MOVE":
+                renames.append(self.path)
+            self.send_response_only(403 if self.command == "MOVE" and len(renames) == 1 else response.status)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def __getattr__(self, name):
+            """The server calls do_METHOD for each request."""
+            if not name.startswith("do_"):
+                raise AttributeError(name)
+            return self.forward
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        os.environ["RCLONE_CONFIG_DAV_URL"] = f"http://127.0.0.1:{server.server_port}"
+        try:
+            yield renames
+        finally:
+            server.shutdown()
+
+
+def test_an_upload_is_repeated_although_its_first_attempt_has_stored_the_object():
+    with remote("store"), proxy_that_fails_after_a_rename() as renames, serve(bank, "data") as node:
+        load(node, 10)
+        backup = start_backup(node, "dav:bank")
+        backup.wait("the first rename has failed", lambda: renames and "retrying" in backup.log_text())
+
+        load(node, 2000)  # Enough for a checkpoint, which `verify` needs.
         check_restores_all(backup, "data")
 
 

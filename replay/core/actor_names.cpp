@@ -67,7 +67,7 @@ std::string actor_name(const Manifest& manifest, const Address& actor) {
   return detail::actor_name(actor_type_name(manifest, actor.type), actor);
 }
 
-const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor) {
+const StateDescriptor& actor_descriptor(const Manifest& manifest, Address actor) {
   const auto found = manifest.states().find(actor_type_name(manifest, actor.type));
   if (found == manifest.states().end()) throw StateError("the manifest does not describe the actor's type");
   return found->second;

@@ -20,7 +20,7 @@ namespace lockstep {
 /// Returns a name such as `bank.Branch/3`.
 [[nodiscard]] std::string actor_name(const Manifest& manifest, const Address& actor);
 /// Returns the state layout of an actor. Throws StateError if the manifest has no such type.
-[[nodiscard]] const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor);
+[[nodiscard]] const StateDescriptor& actor_descriptor(const Manifest& manifest, Address actor);
 /// Joins two parts of a state path: `a` and `b` give `a.b`, and `a` and `[3]` give `a[3]`. `field` may be empty.
 [[nodiscard]] std::string join_state_path(const std::string& parent, const std::string& field);
 

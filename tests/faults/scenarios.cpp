@@ -118,7 +118,7 @@ Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& le
   if (!verdict) return verdict;
   const auto names = left.list(data_directory);
   const bool kept = std::ranges::any_of(*names, [&](const std::string& name) {
-    return name.ends_with(".bad") && left.content(data_directory + "/" + name) == context.corrupt;
+    return name.ends_with(".bad") && std::ranges::equal(left.bytes(data_directory + "/" + name), context.corrupt);
   });
   if (!kept) return violation("repair did not keep a complete backup (.bad) of the corrupt segment");
   return verdict;

@@ -53,6 +53,8 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
   }
   auto writer = UringLogWriter::open(fd, end, uring);
   if (writer || options.writer == RecordLogOptions::Writer::uring) return writer;
+
+  log(LogLevel::warning, "log", "{} is written with blocking writes: {}", options.path, writer.error().message);
   return std::make_unique<BlockingLogWriter>(fd, end, options.batch_bytes);
 }
 

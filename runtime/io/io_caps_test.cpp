@@ -119,27 +119,28 @@ TEST_CASE("when seccomp blocks io_uring, Backend::automatic uses epoll and Backe
 TEST_CASE("io_uring works without CAP_IPC_LOCK and with a low RLIMIT_MEMLOCK") {
   if (!make_reactor(Backend::uring)) return report_skip("io_uring is unavailable");
 
-  static constexpr int used_epoll = 5;
-  const int result = in_child([] {
+  // Some kernels count all rings of a user against the limit. Root's other rings do not count, as it has CAP_IPC_LOCK.
+  const Backend backend = ::geteuid() == 0 ? Backend::uring : Backend::automatic;
+  if (backend == Backend::automatic) report_skip("without root, the test also accepts the fallback to epoll");
+
+  const int result = in_child([backend] {
     if (!drop_lock_capability()) return 1;
     rlimit limit{};
     ::getrlimit(RLIMIT_MEMLOCK, &limit);
     limit.rlim_cur = 64 << 10;
     if (::setrlimit(RLIMIT_MEMLOCK, &limit) != 0) return 2;
 
-    const auto reactor = make_reactor(Backend::automatic);
-    if (!reactor) {
-      log_line(LogLevel::error, "test", reactor.error().message);
-      return 3;
+    // Each later reactor needs the memory of the one before, as after a restart.
+    for (int i = 0; i < 5; ++i) {
+      const auto reactor = make_reactor(backend);
+      if (!reactor) {
+        log_line(LogLevel::error, "test", reactor.error().message);
+        return 3;
+      }
+      if (!echoes(**reactor)) return 4;
     }
-    if (!echoes(**reactor)) return 4;
-    return (*reactor)->backend() == "epoll" ? used_epoll : 0;
+    return 0;
   });
-
-  // Some kernels count all rings of a user against the limit, including closed ones that they have not freed yet.
-  // Root's other rings do not count, because it has CAP_IPC_LOCK.
-  if (result == used_epoll && ::geteuid() != 0)
-    return report_skip("other rings of this user fill the limit, so only the fallback to epoll was checked");
   CHECK(result == 0);
 }
 

@@ -68,7 +68,7 @@ struct ReactorOptions {
 };
 
 /// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`
-/// fails.
+/// fails. If locked memory is short, `uring` first waits up to two seconds for it.
 [[nodiscard]] Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options = {});
 
 /// Counters written by the reactor's thread and readable from any thread.

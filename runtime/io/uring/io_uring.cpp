@@ -96,8 +96,8 @@ int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> 
   }
   if (result == 0 && submissions != submission_entries) {
     log(LogLevel::warning, "io",
-        "io_uring queues reduced to {} submissions and {} completions by the locked memory limit; raise ulimit -l to "
-        "8192",
+        "io_uring queues reduced to {} submissions and {} completions by the locked memory limit, which all "
+        "processes of this user share; raise ulimit -l",
         submissions, completions);
   }
   return result;

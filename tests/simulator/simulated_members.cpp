@@ -404,7 +404,8 @@ bool SimulatedMembers::all_caught_up() const {
       return false;
     last = status->last_index;
   }
-  return true;
+  // A member publishes its status only now and then, so all of them may still show the same earlier batch.
+  return last >= oracle_.committed_index();
 }
 
 bool SimulatedMembers::others_have_all(std::uint32_t member) const {

@@ -207,7 +207,8 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
   next_maintenance_ns_ = 0;
   progress_.on_connected(peer);
   skips_.on_connected(peer);
-  divergence_.on_handshake_done(peer, is_log_only);
+  // A confirmed skip can change this member's hashes. The old ones would fence a peer that has already reopened.
+  if (!skips_.is_reopening()) divergence_.on_handshake_done(peer, is_log_only);
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {

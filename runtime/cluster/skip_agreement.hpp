@@ -57,6 +57,8 @@ class SkipAgreement {
   int lead() { return context_.engine.status().term == led_term_ ? 0 : begin_term(); }
   /// Returns true if this member knows of a cast vote. Its round can end only with the same members.
   [[nodiscard]] bool is_voting() const;
+  /// Returns true if this member has stopped working, and will replay its journal with the new skips.
+  [[nodiscard]] bool is_reopening() const { return reopen_at_ms_ != UINT64_MAX && context_.state.wants_reopening(); }
   /// Exchanges and counts the votes. Call periodically.
   void poll_votes();
   /// Looks for skip records in the batches up to `committed`, and puts them into effect. Call before the executors may

@@ -83,6 +83,12 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 
 }  // namespace
 
+void Skips::note_record(const Skip& skip, std::uint64_t index) {
+  std::erase(unrecorded, skip);
+  const bool is_repeated = std::ranges::count(changed, skip.invocation.batch, &ChangedBatches::first) != 0;
+  if (!skip.is_of_handler() && !is_repeated) changed.push_back({skip.invocation.batch, index});
+}
+
 std::optional<InvocationId> unbanned_by(const RecordView& record) {
   if (record.header->kind != RecordKind::unban || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
   return *reinterpret_cast<const InvocationId*>(record.payload.data());
@@ -93,9 +99,12 @@ Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directo
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
   const std::uint64_t recorded_batch = start_hints_of(oldest.hard_state()).recorded_skips.last_batch;
   std::uint64_t first = UINT64_MAX;
-  for (const auto& [path, skip] : files)
-    if (skip.end_batch() > oldest.position().index && skip.invocation.batch > recorded_batch)
+  for (const auto& [path, skip] : files) {
+    // Until a snapshot follows an operator's skip, peers compare hashes that Skips::changed must cover.
+    const bool is_compared = !skip.is_of_handler() && skip.invocation.batch > oldest.hard_state().snapshot_index;
+    if (skip.end_batch() > oldest.position().index && (skip.invocation.batch > recorded_batch || is_compared))
       first = std::min(first, skip.invocation.batch);
+  }
   return first;
 }
 
@@ -124,7 +133,7 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
                   fmt::format("{}: the skip record at seq {} has an unsupported format; use the version that wrote it",
                               directory, batch->header->first_seq));
     if (std::ranges::count(skips.all, *skip) == 0) skips.all.push_back(*skip);
-    std::erase(skips.unrecorded, *skip);
+    skips.note_record(*skip, batch->header->index);
   }
   std::ranges::sort(skips.all, {},
                     [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(object_bytes(skip))); });

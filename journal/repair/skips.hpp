@@ -21,11 +21,23 @@
 
 namespace lockstep {
 
+/// The batches from an operator's skip up to its record. Members may have hashed them without the skip.
+struct ChangedBatches {
+  std::uint64_t first = 0;
+  std::uint64_t record = 0;  ///< The batch of the skip record, which no member executes without the skip.
+
+  [[nodiscard]] bool contains(std::uint64_t batch) const { return first <= batch && batch < record; }
+};
+
 struct Skips {
   std::vector<Skip> all = {};         ///< Ordered by invocation.
   std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
   std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
   std::vector<InvocationId> unbanned = {};  ///< From the unban records.
+  std::vector<ChangedBatches> changed = {};
+
+  /// Notes that batch `index` has the record of `skip`.
+  void note_record(const Skip& skip, std::uint64_t index);
 };
 
 /// Returns nullopt unless the record is a valid unban record.
@@ -37,8 +49,8 @@ struct Skips {
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false,
                                        std::uint64_t from_index = 0);
 
-/// Returns the first batch that has the file of a skip which still affects the journal, and which
-/// StartHints::recorded_skips does not cover. Returns UINT64_MAX if there is none.
+/// Returns the first batch that has the file of a skip whose record a start must look for, or UINT64_MAX. Most skips
+/// that StartHints::recorded_skips covers need no search.
 [[nodiscard]] Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory);
 
 /// Creates the file of a skip, atomically and durably.

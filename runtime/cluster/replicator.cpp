@@ -38,14 +38,14 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       losses_(context_, stored_),
       progress_(context_, losses_, options.progress),
       transfer_(context_),
-      divergence_(context_, transfer_, options.divergence),
-      gate_(context_, transfer_, divergence_, losses_),
       roster_(context_, stored_),
+      skips_(context_, roster_, losses_, options.skips),
+      divergence_(context_, transfer_, skips_, options.divergence),
+      gate_(context_, transfer_, divergence_, losses_),
       snapshots_(context_, divergence_, stored_.snapshot),
       repair_(context_, transfer_, snapshots_),
       sender_(context_, repair_, options.progress.election_ms),
       appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.executed_batch),
-      skips_(context_, roster_, losses_, options.skips),
       upgrades_(context_, snapshots_),
       hash_secret_(context_, options.initial_members) {}
 
@@ -207,8 +207,7 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
   next_maintenance_ns_ = 0;
   progress_.on_connected(peer);
   skips_.on_connected(peer);
-  // A confirmed skip can change this member's hashes. The old ones would fence a peer that has already reopened.
-  if (!skips_.is_reopening()) divergence_.on_handshake_done(peer, is_log_only);
+  divergence_.on_handshake_done(peer, is_log_only);
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {

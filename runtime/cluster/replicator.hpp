@@ -207,14 +207,14 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   LossDetector losses_;
   ProgressMonitor progress_;
   LeadershipTransfer transfer_;
+  PeerRoster roster_;
+  SkipAgreement skips_;
   DivergenceMonitor divergence_;
   LeaderGate gate_;
-  PeerRoster roster_;
   SnapshotTransfer snapshots_;
   RepairResponder repair_;
   AppendSender sender_;
   LogAppender appender_;
-  SkipAgreement skips_;
   UpgradeChannel upgrades_;
   HashSecretAgreement hash_secret_;
 };

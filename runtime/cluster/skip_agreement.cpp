@@ -90,8 +90,17 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
     const auto skip = skipped_by(context_.pool.view(index));
     if (!skip) continue;
     adopt(*skip);
-    std::erase(skips_.unrecorded, *skip);
+    skips_.note_record(*skip, index);
   }
+}
+
+bool SkipAgreement::has_changed(std::uint64_t batch) const {
+  return std::ranges::any_of(skips_.changed, [batch](const ChangedBatches& each) { return each.contains(batch); });
+}
+
+bool SkipAgreement::will_change(std::uint64_t batch) const {
+  const auto changes = [batch](const Skip& skip) { return !skip.is_of_handler() && skip.invocation.batch <= batch; };
+  return std::ranges::any_of(skips_.unrecorded, changes);
 }
 
 // Votes.

@@ -57,8 +57,10 @@ class SkipAgreement {
   int lead() { return context_.engine.status().term == led_term_ ? 0 : begin_term(); }
   /// Returns true if this member knows of a cast vote. Its round can end only with the same members.
   [[nodiscard]] bool is_voting() const;
-  /// Returns true if this member has stopped working, and will replay its journal with the new skips.
-  [[nodiscard]] bool is_reopening() const { return reopen_at_ms_ != UINT64_MAX && context_.state.wants_reopening(); }
+  /// Returns true if an operator's skip, whose record is in the log, has replaced the hashes after `batch`.
+  [[nodiscard]] bool has_changed(std::uint64_t batch) const;
+  /// The same for a skip that this member has stored, and that the log still lacks.
+  [[nodiscard]] bool will_change(std::uint64_t batch) const;
   /// Exchanges and counts the votes. Call periodically.
   void poll_votes();
   /// Looks for skip records in the batches up to `committed`, and puts them into effect. Call before the executors may

@@ -36,7 +36,8 @@ struct ReleaseHandover;
 class UpgradeAgent;
 namespace cluster {
 class MembershipChanger;
-}
+class Replicator;
+}  // namespace cluster
 
 /// Creates the event loop of one client I/O thread. The first one created also handles journal I/O.
 using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>(const io::ReactorOptions&)>;
@@ -99,6 +100,8 @@ class Node {
   [[nodiscard]] virtual AdminHandlers admin_handlers() const = 0;
   /// Returns null during journal repair.
   [[nodiscard]] virtual BackupSource* backup_source() { return nullptr; }
+  /// Returns null during journal repair.
+  [[nodiscard]] virtual cluster::Replicator* replicator() { return nullptr; }
   /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.
   [[nodiscard]] virtual std::vector<Result<void>> reload() = 0;
 

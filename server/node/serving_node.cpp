@@ -183,6 +183,7 @@ class ServingNode final : public Node {
   Descriptor copy_admin_listener() const override { return admin_ ? admin_->copy_listener() : Descriptor(); }
   AdminHandlers admin_handlers() const override;
   BackupSource* backup_source() override { return &backup_; }
+  cluster::Replicator* replicator() override { return &log_->replicator(); }
   std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return state_->fence().has_value(); }
   std::optional<consensus::Status> consensus_status() const override { return log_->replicator().status(); }

@@ -7,7 +7,10 @@
 #include <set>
 #include <vector>
 
+#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/cluster/replicator.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "test_messages_generated.h"
 #include "tests/simulation/simulated_connection.hpp"
@@ -321,7 +324,7 @@ class Campaign {
 
   void run_burst(std::uint32_t handlers) {
     run(20'000 * ms, [&] { return is_settled() && clients_[0].poll(); });
-    run(100 * ms, [] { return false; });
+    pass(100 * ms);
     for (std::uint32_t i = 0; i < 45; ++i)
       clients_[0].request({{actor_types[i % handlers], i % (keys - 1)}, Route::direct, Fault::crashes});
     const bool has_recovered = run(60'000 * ms, [&] { return clients_[0].is_idle() && is_settled(); });
@@ -329,6 +332,43 @@ class Campaign {
       members_.oracle().report_violation(invariant::convergence, "the burst was not skipped");
     if (std::ranges::max(crashes_) > 3 * handlers)
       members_.oracle().report_violation(invariant::convergence, "a member has crashed too often");
+  }
+
+  void run_confirmed_skip(ThirdMember behavior) {
+    members_.oracle().disable_state_checks();
+    const auto third = static_cast<std::uint32_t>(below(members_.size()));
+    const std::uint32_t asked = (third + 1) % members_.size();
+    const std::uint32_t other = (third + 2) % members_.size();
+    const std::uint64_t operation = execute_and_kill_all();
+
+    if (behavior == ThirdMember::is_fenced) fence(third);
+    if (behavior == ThirdMember::is_down || behavior == ThirdMember::has_no_crash) absent_member_ = third;
+    if (behavior == ThirdMember::has_no_crash) immune_member_ = third;
+    expect("two members halt", [&] { return is_halted(asked) && is_halted(other); });
+    pass(2000 * ms);
+    if (!members_.violation().empty()) return;
+
+    reopening_odds_ = 1U << below(13);
+    confirm_skip(asked);
+    seen_.skipped.insert(operation);
+    pass(static_cast<std::int64_t>(below(1500 * ms)));
+    if (behavior == ThirdMember::has_no_crash) expect_service();
+    absent_member_.reset();
+    pass(1000 * ms);
+    reopening_odds_ = 1;
+    expect_service();
+
+    // A restart forgets which hashes have been compared.
+    for (const std::uint32_t member : {asked, other}) {
+      kill(member);
+      pass(1000 * ms);
+      expect_service();
+    }
+
+    const bool has_former_results = behavior == ThirdMember::is_fenced || behavior == ThirdMember::has_no_crash;
+    if (has_former_results && is_fenced(third)) fenced_member_ = third;
+    for (std::uint32_t i = 0; i < members_.size(); ++i)
+      if (is_fenced(i) && i != fenced_member_) report(fmt::format("node {} is fenced", i + 1));
   }
 
   CrashOutcome finish() {
@@ -342,7 +382,7 @@ class Campaign {
 
   void misbehave(std::uint64_t id) {
     const auto member = members_.running_member();
-    if (!member || id < fixed_operations_) return;
+    if (!member || id < fixed_operations_ || member == immune_member_) return;
     switch (seen_.operations[id].fault) {
       case Fault::crashes:
         return crash();
@@ -381,6 +421,42 @@ class Campaign {
     if (!has_converged) members_.oracle().report_violation(invariant::convergence, "a member is halted or behind");
   }
 
+  /// Lets all members execute and hash an operation that crashes in their next replay. Returns its id.
+  std::uint64_t execute_and_kill_all() {
+    expect_service();
+    const std::size_t earlier_digests = seen_.digests.size();
+    const std::uint64_t operation = seen_.operations.size();
+    fixed_operations_ = UINT64_MAX;
+    clients_[0].request({any_target(), Route::direct, Fault::crashes});
+    pass(1500 * ms);
+
+    for (std::uint32_t i = 0; i < members_.size(); ++i) kill(i);
+    fixed_operations_ = 0;
+    seen_.digests.resize(earlier_digests);  // The operator will give up the operation's result.
+    return operation;
+  }
+  /// Marks a stopped member as fenced. It then tells its peers that clients have seen its last hashes.
+  void fence(std::uint32_t member) {
+    MemoryDisk disk = members_.disk_of(member).copy();
+    const Checkpoint served = checkpoint_of(read_hash_log(disk, "/node").value().entries.back());
+    const cluster::Fence fence{served.batch, served, cluster::Fence::Cause::leader};
+    if (!cluster::append_marker(disk, "/node", cluster::fence_line(fence))) report("cannot write the marker file");
+    members_.replace_disk(member, std::move(disk));
+  }
+  void confirm_skip(std::uint32_t member) {
+    const InvocationId id = CrashFile::read(members_.at(member).disk(), "/node").value().crash.invocation.id;
+    members_.trace("the operator skips {} on node {}", id.text(), member + 1);
+    auto outcome = members_.at(member).node().replicator()->request_skip(id, true);
+    const auto has_outcome = [&] { return outcome.wait_for(std::chrono::seconds(0)) == std::future_status::ready; };
+    if (!expect("the skip is decided", has_outcome)) return;
+    if (const Result<void> skipped = outcome.get(); !skipped) report(skipped.error().message);
+  }
+  void expect_service() {
+    if (!expect("a client connects", [&] { return clients_[0].poll(); })) return;
+    clients_[0].request({any_target()});
+    expect("the clients get their replies", [&] { return std::ranges::all_of(clients_, &Client::is_idle); });
+  }
+
   void crash() {
     const auto member = members_.running_member();
     if (!member) return;  // Another executor has crashed during a stall.
@@ -401,6 +477,15 @@ class Campaign {
           return is_done();
         },
         at_most_ns);
+  }
+
+  void pass(std::int64_t for_ns) {
+    run(for_ns, [] { return false; });
+  }
+  bool expect(std::string_view event, const std::function<bool()>& has_happened) {
+    if (run(20'000 * ms, has_happened)) return true;
+    members_.oracle().report_violation(invariant::convergence, fmt::format("timed out waiting until {}", event));
+    return false;
   }
 
   void act() {
@@ -426,8 +511,9 @@ class Campaign {
   /// Restarts the members that have ended, and reopens those that ask for it.
   void supervise() {
     for (std::uint32_t i = 0; i < members_.size(); ++i) {
-      if (!members_.is_up(i) && below(100) == 0) start(i);
+      if (!members_.is_up(i) && i != absent_member_ && below(100) == 0) start(i);
       if (!members_.is_up(i) || members_.may_fail(i) || !members_.wants_reopening(i)) continue;
+      if (reopening_odds_ != 1 && below(reopening_odds_) != 0) continue;
       stop(i);
       start(i);
     }
@@ -445,6 +531,11 @@ class Campaign {
     static_cast<void>(members_.poll_shutdown(member));
     members_.stop(member);
   }
+  void kill(std::uint32_t member) {
+    if (!members_.is_up(member)) return;
+    disconnect(member);
+    members_.kill(member, Crash::process_crash);
+  }
   void end_any_member() {
     const auto member = static_cast<std::uint32_t>(below(members_.size()));
     if (!members_.is_up(member)) return;
@@ -455,6 +546,9 @@ class Campaign {
 
   [[nodiscard]] bool is_halted(std::uint32_t member) {
     return members_.is_up(member) && members_.at(member).node().health().not_ready.contains("halted");
+  }
+  [[nodiscard]] bool is_fenced(std::uint32_t member) {
+    return members_.is_up(member) && members_.at(member).node().is_fenced();
   }
   /// Restarts the halted members with a higher time limit. If the build `is_fixed`, the requests so far stop failing.
   void repair_halted(bool is_fixed) {
@@ -512,9 +606,11 @@ class Campaign {
     subscribers_.clear();
     if (!run(20'000 * ms, [&] { return is_settled(); }))
       return members_.oracle().report_violation(invariant::convergence, "the members did not resume after a restart");
-    const Histories histories = read_histories(0);
-    for (std::uint32_t i = 1; i < members_.size(); ++i)
-      if (read_histories(i) != histories) report(fmt::format("nodes 1 and {} have different histories", i + 1));
+    const std::uint32_t first = fenced_member_ == 0U ? 1 : 0;
+    const Histories histories = read_histories(first);
+    for (std::uint32_t i = first + 1; i < members_.size(); ++i)
+      if (i != fenced_member_ && read_histories(i) != histories)
+        report(fmt::format("nodes {} and {} have different histories", first + 1, i + 1));
     check_digests(histories);
     for (std::uint64_t id = 0; id < seen_.operations.size(); ++id) {
       const auto& [target, route, fault] = seen_.operations[id];
@@ -560,8 +656,12 @@ class Campaign {
   std::deque<Subscriber> subscribers_;
   bool sends_requests_ = false;
   std::uint64_t fault_odds_ = 1;
-  std::uint64_t fixed_operations_ = 0;  // The operations before this one no longer fail.
-  std::vector<std::uint32_t> crashes_;  // By member.
+  std::uint64_t fixed_operations_ = 0;          // The operations before this one no longer fail.
+  std::vector<std::uint32_t> crashes_;          // By member.
+  std::uint64_t reopening_odds_ = 1;            // One in this many steps reopens a member that has asked for it.
+  std::optional<std::uint32_t> absent_member_;  // Is not restarted.
+  std::optional<std::uint32_t> immune_member_;  // Its handlers have no faults.
+  std::optional<std::uint32_t> fenced_member_;  // Has no history to compare.
   CrashStats stats_;
 };
 
@@ -581,6 +681,12 @@ CrashOutcome run_crash_campaign(std::uint64_t seed) {
 CrashOutcome run_slow_replay(std::uint64_t seed, std::uint32_t size) {
   crash_campaign::Campaign campaign(seed, size);
   campaign.run_slow_replay();
+  return campaign.finish();
+}
+
+CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third) {
+  crash_campaign::Campaign campaign(seed, 3);
+  campaign.run_confirmed_skip(third);
   return campaign.finish();
 }
 

@@ -36,4 +36,16 @@ struct CrashOutcome {
 /// slow request, which now often exceeds its time limit. A `size` of 0 selects a standalone node.
 [[nodiscard]] CrashOutcome run_slow_replay(std::uint64_t seed, std::uint32_t size);
 
+/// What one of three members does while an operator confirms the skip of a request that all of them have executed.
+enum class ThirdMember : std::uint8_t {
+  is_connected,
+  is_down,  ///< It returns at any time.
+  is_fenced,
+  has_no_crash,  ///< It is down, and executes the request again when it returns after the skip.
+};
+
+/// Lets an acknowledged request crash in the next replay, and confirms its skip. Only the result of that request may
+/// change. No member may be fenced, unless `third` has kept the former results.
+[[nodiscard]] CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third);
+
 }  // namespace lockstep::testing

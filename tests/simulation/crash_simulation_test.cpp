@@ -27,6 +27,17 @@ TEST_CASE("an acknowledged request that times out in a replay is not skipped") {
   }
 }
 
+TEST_CASE("the hashes from before a confirmed skip fence no member that has the skip") {
+  using enum ThirdMember;
+  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
+  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 3); ++seed) {
+    for (const ThirdMember third : {is_connected, is_down, is_fenced, has_no_crash}) {
+      const CrashOutcome outcome = run_confirmed_skip(seed, third);
+      CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ", third member ", third, ": ", outcome.trace);
+    }
+  }
+}
+
 TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
   const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 5);

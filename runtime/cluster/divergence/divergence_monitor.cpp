@@ -10,9 +10,11 @@
 
 namespace lockstep::cluster {
 
-DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, Options options)
+DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const SkipAgreement& skips,
+                                     Options options)
     : context_(context),
       transfer_(transfer),
+      skips_(skips),
       options_(std::move(options)),
       fence_(options_.fence),
       newest_served_(options_.last_recorded),
@@ -55,11 +57,18 @@ void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, PeerFrameKind kind
   if (context_.is_log_only && kind == PeerFrameKind::served && peer == context_.engine.status().leader)
     note_served(checkpoint);
   if (context_.state.has_ended() || context_.is_log_only) return;
+  if (is_replaced_by_skip(peer, checkpoint.batch)) return;
   if (kind != PeerFrameKind::fenced) handle_verdict(context_.agreement.note(peer, checkpoint));
   if (kind == PeerFrameKind::checkpoint) return;
   served_.emplace(checkpoint.batch, Served{peer, checkpoint});
   if (served_.size() > CheckpointAgreement::kept) served_.erase(served_.begin());
   if (const auto own = options_.find_own(checkpoint.batch)) compare_served(*own);
+}
+
+/// A halted or fenced peer accepts every skip, and has only hashes from before it. A peer that executes may oppose a
+/// skip, so its hashes count.
+bool DivergenceMonitor::is_replaced_by_skip(consensus::NodeId peer, std::uint64_t batch) const {
+  return context_.agreement.is_log_only(peer) && (skips_.has_changed(batch) || skips_.will_change(batch));
 }
 
 /// Applies rule 1.
@@ -94,7 +103,7 @@ void DivergenceMonitor::compare_served(const Checkpoint& own) {
   }
   if (!differing || fence_ || own.batch <= matched_batch_) return;
   const bool is_confirmed = context_.writer.hard_state().confirmed_break.covers(own.batch) ||
-                            context_.snapshots->last_break().covers(own.batch);
+                            context_.snapshots->last_break().covers(own.batch) || skips_.has_changed(own.batch);
   if (is_confirmed) return;
   // This member's own replies count as equal only as far as a majority has confirmed them.
   const std::uint64_t equal_batch = std::max(peer_matched_batch_, std::min(matched_batch_, agreed_batch()));

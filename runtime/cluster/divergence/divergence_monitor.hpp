@@ -8,6 +8,7 @@
 ///
 /// Otherwise it is fenced: it restarts, then stores the log and votes but applies nothing. If the leader's replies
 /// differ from the majority's, rule 1 thus fences the leader and rule 2 all others, so no acknowledged result changes.
+/// Only an operator can void served hashes, by confirming a break or a skip.
 ///
 /// Runs on the replicator's thread.
 
@@ -23,6 +24,7 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
+#include "runtime/cluster/skip_agreement.hpp"
 
 namespace lockstep::cluster {
 
@@ -53,7 +55,7 @@ class DivergenceMonitor {
     std::function<std::optional<LocalDivergence>()> find_local = {};
   };
 
-  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, Options options);
+  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const SkipAgreement& skips, Options options);
 
   void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
@@ -95,6 +97,7 @@ class DivergenceMonitor {
     Checkpoint hashes;
   };
 
+  [[nodiscard]] bool is_replaced_by_skip(consensus::NodeId peer, std::uint64_t batch) const;
   void handle_verdict(const AgreementVerdict& verdict);
   void compare_served(const Checkpoint& own);
   void note_served(const Checkpoint& served);
@@ -108,6 +111,7 @@ class DivergenceMonitor {
 
   Context& context_;
   LeadershipTransfer& transfer_;
+  const SkipAgreement& skips_;
   Options options_;
   std::optional<Fence> fence_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.

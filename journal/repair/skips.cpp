@@ -85,8 +85,7 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 
 void Skips::note_record(const Skip& skip, std::uint64_t index) {
   std::erase(unrecorded, skip);
-  const bool is_repeated = std::ranges::count(changed, skip.invocation.batch, &ChangedBatches::first) != 0;
-  if (!skip.is_of_handler() && !is_repeated) changed.push_back({skip.invocation.batch, index});
+  if (!skip.is_of_handler()) record_batches.emplace(skip.invocation, index);
 }
 
 std::optional<InvocationId> unbanned_by(const RecordView& record) {
@@ -100,7 +99,7 @@ Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directo
   const std::uint64_t recorded_batch = start_hints_of(oldest.hard_state()).recorded_skips.last_batch;
   std::uint64_t first = UINT64_MAX;
   for (const auto& [path, skip] : files) {
-    // Until a snapshot follows an operator's skip, peers compare hashes that Skips::changed must cover.
+    // Until a snapshot follows an operator's skip, its record tells which hashes of the peers are void.
     const bool is_compared = !skip.is_of_handler() && skip.invocation.batch > oldest.hard_state().snapshot_index;
     if (skip.end_batch() > oldest.position().index && (skip.invocation.batch > recorded_batch || is_compared))
       first = std::min(first, skip.invocation.batch);

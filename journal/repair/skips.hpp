@@ -10,6 +10,7 @@
 /// All functions are stateless and blocking.
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -21,22 +22,15 @@
 
 namespace lockstep {
 
-/// The batches from an operator's skip up to its record. Members may have hashed them without the skip.
-struct ChangedBatches {
-  std::uint64_t first = 0;
-  std::uint64_t record = 0;  ///< The batch of the skip record, which no member executes without the skip.
-
-  [[nodiscard]] bool contains(std::uint64_t batch) const { return first <= batch && batch < record; }
-};
-
 struct Skips {
   std::vector<Skip> all = {};         ///< Ordered by invocation.
   std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
   std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
   std::vector<InvocationId> unbanned = {};  ///< From the unban records.
-  std::vector<ChangedBatches> changed = {};
+  /// For each skip of an operator, the batch of its first record. No member executes that batch without the skip.
+  std::map<InvocationId, std::uint64_t> record_batches = {};
 
-  /// Notes that batch `index` has the record of `skip`.
+  /// Notes that batch `index` has a record of `skip`.
   void note_record(const Skip& skip, std::uint64_t index);
 };
 

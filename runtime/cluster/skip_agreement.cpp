@@ -26,10 +26,15 @@ SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const L
       file_(options.file),
       bans_(*options.bans),
       skips_(std::move(options.skips)),
+      start_batch_(options.start_batch),
       halt_(options.halt),
       proposal_(options.proposal),
       is_automatic_(options.is_automatic),
       knows_earlier_commits_(file_ == nullptr) {
+  // A later leader may replace an uncommitted record. note_committed() finds those that stay.
+  const std::uint64_t committed = context_.pool.committed().read();
+  std::erase_if(skips_.record_batches, [committed](const auto& entry) { return entry.second > committed; });
+
   if (file_ != nullptr) stored_vote_ = file_->vote();
   if (stored_vote_.is_cast != 0 && !context_.is_log_only) context_.commit_limit = stored_vote_.first_unseen - 1;
   update_bans();
@@ -94,13 +99,19 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
   }
 }
 
-bool SkipAgreement::has_changed(std::uint64_t batch) const {
-  return std::ranges::any_of(skips_.changed, [batch](const ChangedBatches& each) { return each.contains(batch); });
+bool SkipAgreement::is_voided_by_record(std::uint64_t batch) const {
+  return std::ranges::any_of(skips_.record_batches, [batch](const auto& entry) {
+    const auto& [invocation, record_batch] = entry;
+    return invocation.batch <= batch && batch < record_batch;
+  });
 }
 
-bool SkipAgreement::will_change(std::uint64_t batch) const {
-  const auto changes = [batch](const Skip& skip) { return !skip.is_of_handler() && skip.invocation.batch <= batch; };
-  return std::ranges::any_of(skips_.unrecorded, changes);
+bool SkipAgreement::follows_uncommitted_skip(std::uint64_t batch) const {
+  return std::ranges::any_of(skips_.all, [&](const Skip& skip) {
+    // A skip up to the start is not part of this member's state if the cluster has opposed it.
+    const bool is_applied = start_batch_ < skip.invocation.batch && skip.invocation.batch <= batch;
+    return is_applied && !skip.is_of_handler() && !skips_.record_batches.contains(skip.invocation);
+  });
 }
 
 // Votes.

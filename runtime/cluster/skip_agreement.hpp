@@ -40,6 +40,7 @@ class SkipAgreement {
   struct Options {
     CrashFile* file = nullptr;  ///< Must outlive the agreement. If null, the member never votes.
     Skips skips = {};
+    std::uint64_t start_batch = 0;   ///< This process has replayed the journal after this batch.
     std::optional<Crash> halt = {};  ///< The crash that has halted this member.
     Skip proposal = {};              ///< Valid if this member may skip the handler of that crash by itself.
     bool is_automatic = false;
@@ -57,10 +58,11 @@ class SkipAgreement {
   int lead() { return context_.engine.status().term == led_term_ ? 0 : begin_term(); }
   /// Returns true if this member knows of a cast vote. Its round can end only with the same members.
   [[nodiscard]] bool is_voting() const;
-  /// Returns true if an operator's skip, whose record is in the log, has replaced the hashes after `batch`.
-  [[nodiscard]] bool has_changed(std::uint64_t batch) const;
-  /// The same for a skip that this member has stored, and that the log still lacks.
-  [[nodiscard]] bool will_change(std::uint64_t batch) const;
+  /// Returns true if `batch` lies between an operator's skip and its committed record. Members may have hashed such a
+  /// batch without the skip.
+  [[nodiscard]] bool is_voided_by_record(std::uint64_t batch) const;
+  /// Returns true if this process executes `batch` with an operator's skip whose record has not committed.
+  [[nodiscard]] bool follows_uncommitted_skip(std::uint64_t batch) const;
   /// Exchanges and counts the votes. Call periodically.
   void poll_votes();
   /// Looks for skip records in the batches up to `committed`, and puts them into effect. Call before the executors may
@@ -109,6 +111,7 @@ class SkipAgreement {
   CrashFile* file_;
   const RequestBans& bans_;
   Skips skips_;
+  std::uint64_t start_batch_;
   std::optional<Crash> halt_;
   Skip proposal_;
   bool is_automatic_;

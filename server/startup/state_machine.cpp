@@ -249,6 +249,7 @@ std::vector<Skip> StateMachine::recent_skips() const {
 cluster::SkipAgreement::Options StateMachine::skip_options() const {
   return {.file = crash_file_.get(),
           .skips = skips_,
+          .start_batch = start_index_,
           .halt = halted_before_,
           .proposal = skip_proposal_,
           .is_automatic = config_.skips_crashes(),

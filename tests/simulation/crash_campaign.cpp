@@ -341,7 +341,7 @@ class Campaign {
     const std::uint32_t other = (third + 2) % members_.size();
     const std::uint64_t operation = execute_and_kill_all();
 
-    if (behavior == ThirdMember::is_fenced) fence(third);
+    if (behavior == ThirdMember::is_fenced) fence(third, last_checkpoint(third));
     if (behavior == ThirdMember::is_down || behavior == ThirdMember::has_no_crash) absent_member_ = third;
     if (behavior == ThirdMember::has_no_crash) immune_member_ = third;
     expect("two members halt", [&] { return is_halted(asked) && is_halted(other); });
@@ -371,8 +371,31 @@ class Campaign {
       if (is_fenced(i) && i != fenced_member_) report(fmt::format("node {} is fenced", i + 1));
   }
 
+  void run_opposed_skip() {
+    members_.oracle().disable_state_checks();
+    expect_service();
+    pass(1500 * ms);  // Until the next checkpoint.
+    const std::uint32_t leader = members_.leader().value();
+    const std::uint32_t skipping = (leader + 1) % members_.size();
+    const std::uint32_t fenced = (leader + 2) % members_.size();
+    for (const std::uint32_t member : {skipping, fenced, leader}) stop(member);
+
+    // The member starts from its saved state, which follows the skip and lacks it.
+    const Skip skip{InvocationId::parse("2.0.1").value()};
+    change_disk(skipping, [&](Disk& disk) { return store_skip(disk, "/node", skip); });
+    Checkpoint served = last_checkpoint(skipping);
+    served.effects = {};
+    fence(fenced, served);
+
+    absent_member_ = leader;
+    expect("the member with the skip is fenced", [&] { return is_fenced(skipping); });
+  }
+
   CrashOutcome finish() {
     if (members_.violation().empty()) check_histories();
+    return outcome();
+  }
+  CrashOutcome outcome() {
     stats_.results = seen_.digests.size();
     stats_.skipped = seen_.skipped.size();
     const ClusterOracle& oracle = members_.oracle();
@@ -428,20 +451,31 @@ class Campaign {
     const std::uint64_t operation = seen_.operations.size();
     fixed_operations_ = UINT64_MAX;
     clients_[0].request({any_target(), Route::direct, Fault::crashes});
-    pass(1500 * ms);
+    expect("the request is acknowledged", [&] { return clients_[0].is_idle(); });
+    pass(1500 * ms);  // Until the next checkpoint.
 
     for (std::uint32_t i = 0; i < members_.size(); ++i) kill(i);
     fixed_operations_ = 0;
     seen_.digests.resize(earlier_digests);  // The operator will give up the operation's result.
     return operation;
   }
-  /// Marks a stopped member as fenced. It then tells its peers that clients have seen its last hashes.
-  void fence(std::uint32_t member) {
-    MemoryDisk disk = members_.disk_of(member).copy();
-    const Checkpoint served = checkpoint_of(read_hash_log(disk, "/node").value().entries.back());
-    const cluster::Fence fence{served.batch, served, cluster::Fence::Cause::leader};
-    if (!cluster::append_marker(disk, "/node", cluster::fence_line(fence))) report("cannot write the marker file");
-    members_.replace_disk(member, std::move(disk));
+  Checkpoint last_checkpoint(std::uint32_t stopped_member) {
+    MemoryDisk disk = members_.disk_of(stopped_member).copy();
+    const HashLogContent recorded = read_hash_log(disk, "/node").value();
+    Checkpoint last;
+    for (const HashEntry& entry : recorded.entries)
+      if (entry.kind == HashKind::checkpoint) last = checkpoint_of(entry);
+    return last;
+  }
+  void change_disk(std::uint32_t stopped_member, const std::function<Result<void>(Disk&)>& change) {
+    MemoryDisk disk = members_.disk_of(stopped_member).copy();
+    if (const Result<void> changed = change(disk); !changed) report(changed.error().message);
+    members_.replace_disk(stopped_member, std::move(disk));
+  }
+  /// Marks a stopped member as fenced. It then tells its peers that clients have seen `served`.
+  void fence(std::uint32_t member, const Checkpoint& served) {
+    const std::string line = cluster::fence_line({served.batch, served, cluster::Fence::Cause::leader});
+    change_disk(member, [&](Disk& disk) { return cluster::append_marker(disk, "/node", line); });
   }
   void confirm_skip(std::uint32_t member) {
     const InvocationId id = CrashFile::read(members_.at(member).disk(), "/node").value().crash.invocation.id;
@@ -688,6 +722,12 @@ CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third) {
   crash_campaign::Campaign campaign(seed, 3);
   campaign.run_confirmed_skip(third);
   return campaign.finish();
+}
+
+CrashOutcome run_opposed_skip(std::uint64_t seed) {
+  crash_campaign::Campaign campaign(seed, 3);
+  campaign.run_opposed_skip();
+  return campaign.outcome();
 }
 
 CrashOutcome run_crash_burst(std::uint64_t seed, std::uint32_t size, std::uint32_t handlers) {

@@ -48,4 +48,8 @@ enum class ThirdMember : std::uint8_t {
 /// change. No member may be fenced, unless `third` has kept the former results.
 [[nodiscard]] CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third);
 
+/// Gives one member the file of an old skip that the cluster has never applied. A fenced peer then reports that clients
+/// have seen other results, which must fence that member too.
+[[nodiscard]] CrashOutcome run_opposed_skip(std::uint64_t seed);
+
 }  // namespace lockstep::testing

@@ -38,6 +38,13 @@ TEST_CASE("the hashes from before a confirmed skip fence no member that has the 
   }
 }
 
+TEST_CASE("a skip that the cluster has not applied voids no hashes") {
+  for (std::uint64_t seed = 1; seed <= 3; ++seed) {
+    const CrashOutcome outcome = run_opposed_skip(seed);
+    CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ": ", outcome.trace);
+  }
+}
+
 TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
   const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 5);

@@ -65,10 +65,11 @@ void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, PeerFrameKind kind
   if (const auto own = options_.find_own(checkpoint.batch)) compare_served(*own);
 }
 
-/// A halted or fenced peer accepts every skip, and has only hashes from before it. A peer that executes may oppose a
-/// skip, so its hashes count.
+/// A halted or fenced peer accepts every skip, so it gives up the hashes that the skip changes. A peer that executes
+/// may oppose the skip.
 bool DivergenceMonitor::is_replaced_by_skip(consensus::NodeId peer, std::uint64_t batch) const {
-  return context_.agreement.is_log_only(peer) && (skips_.has_changed(batch) || skips_.will_change(batch));
+  return context_.agreement.is_log_only(peer) &&
+         (skips_.is_voided_by_record(batch) || skips_.follows_uncommitted_skip(batch));
 }
 
 /// Applies rule 1.
@@ -103,7 +104,7 @@ void DivergenceMonitor::compare_served(const Checkpoint& own) {
   }
   if (!differing || fence_ || own.batch <= matched_batch_) return;
   const bool is_confirmed = context_.writer.hard_state().confirmed_break.covers(own.batch) ||
-                            context_.snapshots->last_break().covers(own.batch) || skips_.has_changed(own.batch);
+                            context_.snapshots->last_break().covers(own.batch) || skips_.is_voided_by_record(own.batch);
   if (is_confirmed) return;
   // This member's own replies count as equal only as far as a majority has confirmed them.
   const std::uint64_t equal_batch = std::max(peer_matched_batch_, std::min(matched_batch_, agreed_batch()));

@@ -8,7 +8,7 @@
 ///
 /// Otherwise it is fenced: it restarts, then stores the log and votes but applies nothing. If the leader's replies
 /// differ from the majority's, rule 1 thus fences the leader and rule 2 all others, so no acknowledged result changes.
-/// Only an operator can void served hashes, by confirming a break or a skip.
+/// Only an operator can void served hashes, with a break or a skip.
 ///
 /// Runs on the replicator's thread.
 

@@ -4,7 +4,7 @@
 # The probe needs only the cross compiler's libraries: fmt, xxHash and FlatBuffers are used as headers only.
 # usage: aarch64.sh BUILD
 set -euo pipefail
-shopt -s extglob
+shopt -s extglob globstar
 build=$(readlink -f "${1:?usage: aarch64.sh BUILD}")
 cd "$(dirname "$(readlink -f "$0")")/../.."
 [[ $(uname -m) == x86_64 ]] || { echo "skipped: the host is not x86-64"; exit 77; }
@@ -27,8 +27,9 @@ unit() {
 unit actors actors/src/*.cpp actors/src/!(links)/!(state_view|upgrade_plan).cpp
 unit journal base/!(coverage).cpp journal/{disk,format,read}/*.cpp journal/{repair/skips,snapshot/snapshots}.cpp
 # A flattened function inlines all that it can see, which takes very long if that includes the code of fmt's callers.
-mapfile -t flattened < <(grep -l gnu::flatten runtime/{execution,executor,queries}/*.cpp)
-mapfile -t others < <(grep -L gnu::flatten runtime/{execution,executor,queries}/*.cpp)
+execution=(runtime/{execution,executor,queries}/**/*.cpp)
+mapfile -t flattened < <(grep -l gnu::flatten "${execution[@]}")
+mapfile -t others < <(grep -L gnu::flatten "${execution[@]}")
 for source in "${flattened[@]}"; do unit "$(basename "$source" .cpp)" "$source"; done
 unit runtime runtime/{core,crash,memory}/*.cpp "${others[@]}" \
   replay/core/replay.cpp tests/determinism/no_symbolizer.cpp

@@ -12,6 +12,10 @@ std::string SourceFrame::text() const {
   return function;
 }
 
+bool names_host_function(std::string_view) {
+  return false;
+}
+
 struct Symbolizer::Index {};
 
 Symbolizer::Symbolizer() = default;

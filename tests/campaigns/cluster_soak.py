@@ -30,6 +30,31 @@ from support import private_mounts
 mib = 1 << 20
 
 
+class MemoryMeter:
+    """Measures the memory that the kernel cannot take back. A starting node also caches its journal in lazily freed
+    pages. The kernel's peak includes those, so it is valid only between starts. See proc(5)."""
+
+    def __init__(self):
+        self.caching = set()  # The processes whose peak includes such a cache.
+
+    @staticmethod
+    def read_sizes(pid, file):
+        text = Path(f"/proc/{pid}/{file}").read_text()
+        return collections.Counter({name: int(kib) << 10 for name, kib in re.findall(r"(\w+):\s*(\d+) kB", text)})
+
+    def read_peak(self, pid):
+        """Returns bytes. While the node starts, that is its current use."""
+        current = self.read_sizes(pid, "smaps_rollup")
+        if current["LazyFree"]:
+            self.caching.add(pid)
+            return current["Rss"] - current["LazyFree"]
+
+        if pid in self.caching:
+            self.caching.remove(pid)
+            Path(f"/proc/{pid}/clear_refs").write_text("5")  # Resets the peak.
+        return self.read_sizes(pid, "status")["VmHWM"]
+
+
 class Soak:
     def __init__(self, options, cluster):
         self.options, self.cluster, self.random = options, cluster, random.Random(options.seed)
@@ -68,15 +93,14 @@ class Soak:
 
     def measure(self):
         """Tracks the peak memory and disk use of any member, until the process exits."""
+        meter = MemoryMeter()
         while True:
             for i, node in enumerate(self.cluster.nodes):
                 with contextlib.suppress(OSError):
                     files = (path for path in Path(self.cluster.data(i)).rglob("*") if path.name != "filler")
                     self.peak_disk = max(self.peak_disk, sum(path.stat().st_blocks * 512 for path in files))
-                    if node and (
-                        peak := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())
-                    ):
-                        self.peak_memory = max(self.peak_memory, int(peak[1]) << 10)
+                    if node:
+                        self.peak_memory = max(self.peak_memory, meter.read_peak(node.process.pid))
             time.sleep(0.5)
 
     def read_metrics(self):

@@ -312,6 +312,7 @@ void BackupAgent::take_offer(std::size_t index, const Result<void>& result) {
   } else if (result.error().code == ErrorCode::usage) {
     member.denial = result.error();
   }
+  if (!result || member.is_behind) member.is_compared = false;
   if (const Result<void> usable = check_members(); !usable) return finish(usable);
   member.reports.note(result, now_ns_);
 }
@@ -357,6 +358,9 @@ bool BackupAgent::poll_tail() {
   const auto result = tail_.worker->take_result();
   if (!result) return false;
   switch (tail_.state) {
+    case comparing:
+      take_compared_end(*result);
+      break;
     case fetching:
       take_chunk(*result);
       break;
@@ -377,6 +381,7 @@ void BackupAgent::begin_round() {
   tail_.due_ns = now_ns_ + (stored_ ? upload_period_ns : second_ns / 20);
   tail_.failed_fetches = 0;
   if (tail_.log) return store_log();  // The last attempt has failed.
+  if (stored_chain_ && choose_member(stored_chain_->index) && needs_comparison()) return compare_end();
   if (stored_) return fetch_chunk();
   if (!choose_member(0)) return begin_gap();
   log(LogLevel::info, "backup", "starting {} from the first batch", env_.store.location());
@@ -407,6 +412,45 @@ bool BackupAgent::choose_member(std::uint64_t last_batch) {
   return false;
 }
 
+/// Each chunk shows whether the member has the history of the backup. A member that was rolled back may send none,
+/// because it may have written exactly as many batches as it has lost.
+bool BackupAgent::needs_comparison() const {
+  const Member& member = members_[tail_.member];
+  const std::uint64_t end = stored_chain_->index;
+  return !member.is_compared && member.offer->first_batch <= end && member.offer->last_batch == end;
+}
+
+/// Fetches the last batch of the backup again.
+void BackupAgent::compare_end() {
+  members_[tail_.member].is_compared = true;
+  tail_.state = Tail::State::comparing;
+  tail_.chunk.reset();
+
+  const std::uint64_t end = stored_chain_->index;
+  const auto get = request(tail_.member, fmt::format("/backup/log?from={0}&to={0}", end));
+  tail_.worker->start([get, object = new_object(StoredKind::log, end), &tail = tail_]() -> Result<void> {
+    const std::string bytes = LOCKSTEP_TRY(get());
+    if (!bytes.empty()) tail.chunk = LOCKSTEP_TRY(check_chunk(bytes, object));
+    return {};
+  });
+}
+
+void BackupAgent::take_compared_end(const Result<void>& result) {
+  if (tail_.chunk && tail_.chunk->after != *stored_chain_) return finish(differs_at(stored_chain_->index));
+
+  note_reply(tail_.member, result);
+  if (!tail_.chunk) members_[tail_.member].is_compared = false;
+  fetch_chunk();
+}
+
+std::unexpected<Error> BackupAgent::differs_at(std::uint64_t batch) const {
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format(
+          "{} has another batch {} than the backup in {}, so the cluster was rolled back; it needs a new location",
+          env_.members[tail_.member], batch, env_.store.location()));
+}
+
 void BackupAgent::fetch_chunk() {
   const std::uint64_t next = fetched_batch() + 1;
   const bool is_offered =
@@ -429,12 +473,7 @@ void BackupAgent::fetch_chunk() {
 void BackupAgent::take_chunk(const Result<void>& result) {
   const std::optional<ChunkHeader>& chunk = tail_.chunk;
   const std::optional<JournalPosition>& expected = tail_.fetched ? tail_.fetched : stored_chain_;
-  if (chunk && expected && chunk->before != *expected)
-    return finish(fail(
-        ErrorCode::incompatible,
-        fmt::format(
-            "{} has another batch {} than the backup in {}, so the cluster was rolled back; it needs a new location",
-            env_.members[tail_.member], expected->index, env_.store.location())));
+  if (chunk && expected && chunk->before != *expected) return finish(differs_at(expected->index));
   if (!result && result.error().code == ErrorCode::incompatible) return finish(result);
   note_reply(tail_.member, result);
   bool fetches_more = false;

@@ -100,6 +100,7 @@ class BackupAgent {
     int timeout_ms;                         ///< Grows with each failure, so that no link is too slow.
     std::optional<BackupOffer> offer = {};  ///< Unset after a failure.
     bool is_behind = false;                 ///< The offer lacks a batch that was stored before it was requested.
+    bool is_compared = false;               ///< No offer has failed or been behind since compare_end() began.
     std::optional<Error> denial = {};
     bool is_asking = false;
     bool has_reported = false;
@@ -111,7 +112,7 @@ class BackupAgent {
   };
 
   struct Tail {
-    enum class State { waiting, fetching, storing_log, storing_gap };
+    enum class State { waiting, comparing, fetching, storing_log, storing_gap };
     State state = State::waiting;
     std::int64_t began_ns = INT64_MIN;  ///< When it last left the state `waiting`.
     std::int64_t due_ns = INT64_MIN;
@@ -199,6 +200,10 @@ class BackupAgent {
   void begin_round();
   [[nodiscard]] std::uint64_t fetched_batch() const;
   [[nodiscard]] bool choose_member(std::uint64_t last_batch);
+  [[nodiscard]] bool needs_comparison() const;
+  void compare_end();
+  void take_compared_end(const Result<void>& result);
+  [[nodiscard]] std::unexpected<Error> differs_at(std::uint64_t batch) const;
   void fetch_chunk();
   void take_chunk(const Result<void>& result);
   void store_log();

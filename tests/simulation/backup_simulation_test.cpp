@@ -139,6 +139,8 @@ class BackedUpCluster {
       return violate(invariant::convergence, "the cluster does not serve");
     if (!run_until([&] { return last_error_ || is_complete(); }, 15 * agent_minute_ns, /*has_load=*/false))
       return violate(invariant::backup_completes, "it restores " + listing().ranges_text());
+    // A cluster that was rolled back may have just reached the backup's last batch.
+    if (is_rolled_back) run_until([&] { return last_error_.has_value(); }, agent_minute_ns / 6, /*has_load=*/false);
     Backup stored = listing();
     if (last_error_ && !last_error_->message.contains("rolled back"))
       return violate(invariant::backup_completes, last_error_->message);
@@ -374,37 +376,39 @@ class BackupFaults {
   std::vector<MemoryDisk> earlier_disks_;
 };
 
+void run_seed(std::uint64_t seed, BackupStats& stats) {
+  std::mt19937_64 random(~seed);
+  const Setup setup{.agents = random() % 4 == 0 ? 2U : 1U,
+                    .keep_ns = random() % 2 == 0 ? 0 : agent_minute_ns / 2,
+                    .snapshot_every_bytes = random() % 2 == 0 ? 100'000U : 600'000U,
+                    .keeps_batches = random() % 2 == 0};
+  BackedUpCluster cluster(seed, setup, stats);
+  FaultInjector cluster_faults(cluster.members, seed,
+                               [&](std::uint32_t member) { cluster.clients->on_member_crash(member); });
+  BackupFaults backup_faults(cluster, random(), stats);
+  const std::uint64_t steps_per_cluster_fault = random() % 2 == 0 ? 2 : 10;
+  if (random() % 3 != 0) cluster.start_agents();
+  for (int step = 0; step != 12'000 && cluster.members.violation().empty(); ++step) {
+    if (random() % steps_per_cluster_fault == 0) cluster_faults.step();
+    if (random() % 300 == 0) backup_faults.inject();
+    cluster.step();
+  }
+  if (cluster.members.violation().empty()) cluster_faults.stop();
+  cluster.backup.conditions() = cluster.backup.faultless();
+  cluster.run_for(agent_minute_ns / 4);  // An agent may be about to stop.
+  cluster.check_outcome();
+  CHECK_MESSAGE(cluster.members.violation().empty(),
+                fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='a backup survives*'",
+                            cluster.members.describe(), seed, program_invocation_name));
+}
+
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
 TEST_CASE("a backup survives random faults, or stops and names their cause") {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 3);
   BackupStats stats;
-  for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
-    std::mt19937_64 random(~seed);
-    const Setup setup{.agents = random() % 4 == 0 ? 2U : 1U,
-                      .keep_ns = random() % 2 == 0 ? 0 : agent_minute_ns / 2,
-                      .snapshot_every_bytes = random() % 2 == 0 ? 100'000U : 600'000U,
-                      .keeps_batches = random() % 2 == 0};
-    BackedUpCluster cluster(seed, setup, stats);
-    FaultInjector cluster_faults(cluster.members, seed,
-                                 [&](std::uint32_t member) { cluster.clients->on_member_crash(member); });
-    BackupFaults backup_faults(cluster, random(), stats);
-    const std::uint64_t steps_per_cluster_fault = random() % 2 == 0 ? 2 : 10;
-    if (random() % 3 != 0) cluster.start_agents();
-    for (int step = 0; step != 12'000 && cluster.members.violation().empty(); ++step) {
-      if (random() % steps_per_cluster_fault == 0) cluster_faults.step();
-      if (random() % 300 == 0) backup_faults.inject();
-      cluster.step();
-    }
-    if (cluster.members.violation().empty()) cluster_faults.stop();
-    cluster.backup.conditions() = cluster.backup.faultless();
-    cluster.run_for(agent_minute_ns / 4);  // An agent may be about to stop.
-    cluster.check_outcome();
-    CHECK_MESSAGE(cluster.members.violation().empty(),
-                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='a backup survives*'",
-                              cluster.members.describe(), seed, program_invocation_name));
-  }
+  for (std::uint64_t seed = first; seed != first + seeds; ++seed) run_seed(seed, stats);
   MESSAGE(fmt::format(
       "{} seeds: {} restored, {} stopped by one of {} rollbacks, {} gaps, {} lost and {} expired objects, {} denials",
       seeds, stats.restored, stats.stopped, stats.rollbacks, stats.gaps, stats.lost_objects, stats.expired_objects,
@@ -412,6 +416,13 @@ TEST_CASE("a backup survives random faults, or stops and names their cause") {
   if (seeds < 20) return;
   CHECK(stats.restored > seeds / 2);
   CHECK(stats.lost_objects > 0);
+}
+
+TEST_CASE("a backup notices a rollback after which the cluster ends at the backup's last batch") {
+  BackupStats stats;
+  run_seed(792, stats);
+  run_seed(869, stats);
+  CHECK(stats.stopped == 2);
 }
 
 struct Directed {

@@ -584,6 +584,15 @@ TEST_CASE("an erased member does not send an old reply to a new connection") {
   CHECK(run_seed(seed, has, totals, /*repeats_connection_ids=*/true).contains(invariant::results_are_final));
 }
 
+TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
+  if (!http::WebSockets::is_available() || !require_signed_tokens())
+    return report_skip("lockstep was built without wslay or libjose, which this seed uses");
+  constexpr std::uint64_t seed = 439;
+  Totals totals;
+  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
+  CHECK(totals["breaks"] != 0);
+}
+
 TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {
   LinkedGroups linked(1, 0ms, 0, {.groups = {GroupSetup(), GroupSetup{.size = 0}}});
   SimulatedMembers& members = linked.groups[0];

@@ -53,7 +53,8 @@ class DivergenceIncidents {
       check_flipped_bit();
     }
     linked_.before_step = nullptr;
-    for (const auto& [place, digest] : seen_) acknowledged_.insert(digest);
+    for (const auto& [place, digest] : seen_)
+      if (!may_be_only_rebuilt(digest)) acknowledged_.insert(digest);
     linked_.drain();
   }
 
@@ -184,6 +185,16 @@ class DivergenceIncidents {
     ++totals_["breaks"];
     check_replies();
     std::erase_if(seen_, [&](const auto& each) { return steps_.at(each.second).seq > named.equal_seq; });
+    breaks_.emplace_back(named.equal_seq, newest_seq_);
+  }
+
+  /// A break keeps a hosted object as its rebuild leaves it. Later replies then continue the digests of that rebuild,
+  /// which no client has seen, while the office may still list the original ones.
+  [[nodiscard]] bool may_be_only_rebuilt(std::uint64_t digest) const {
+    const bool has_hosted_objects = std::ranges::count(linked_.setup().payments, std::string_view("hosted")) != 0;
+    const std::uint64_t seq = steps_.at(digest).seq;
+    const auto names_seq = [&](const auto& seqs) { return seqs.first < seq && seq <= seqs.second; };
+    return has_hosted_objects && !told_.contains(digest) && std::ranges::any_of(breaks_, names_seq);
   }
 
   [[nodiscard]] bool has_saving_batch(std::uint32_t member, std::uint64_t first) {
@@ -214,6 +225,7 @@ class DivergenceIncidents {
 
   void check_replies() {
     for (const std::uint64_t digest : std::exchange(acknowledged_, {})) {
+      told_.insert(digest);
       for (auto step = steps_.find(digest); step != steps_.end(); step = steps_.find(step->second.previous)) {
         const auto [known, is_new] = seen_.try_emplace({step->second.office, step->second.length}, step->first);
         if (known->second != step->first)
@@ -240,6 +252,9 @@ class DivergenceIncidents {
   std::map<std::uint64_t, HistoryStep> steps_;  // By digest.
   // The digests that the replies imply, by office and length.
   std::map<std::pair<std::uint64_t, std::uint64_t>, std::uint64_t> seen_;
+  std::set<std::uint64_t> told_;  // The digests of the replies themselves.
+  // For each confirmed break, the seq before it and its last seq.
+  std::vector<std::pair<std::uint64_t, std::uint64_t>> breaks_;
 };
 
 }  // namespace lockstep::linked_groups

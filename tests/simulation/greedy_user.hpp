@@ -43,7 +43,8 @@ class ModestUser {
     follow_watches();
     const bool moves = has_faults && linked_.below(1500) == 0;
     if (moves) client_.reset_connection();
-    if (moves || (!watching_.is_open() && linked_.below(100) == 0)) watch();
+    // A live query that has no result yet would still count towards the share after its connection has closed.
+    if ((moves && has_all_results()) || (!watching_.is_open() && linked_.below(100) == 0)) watch();
   }
 
   [[nodiscard]] bool has_all_results() const { return served_.size() == watches_per_connection; }

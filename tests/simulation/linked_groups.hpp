@@ -713,7 +713,8 @@ class LinkedGroups {
     config.genesis.message_bytes = config.genesis.handler_write_bytes = 512U << 10U;
     config.genesis.reply_bytes = 16U << 20U;
     if (setup_.has_few_resources && group == 0) {
-      config.max_connections = 64;
+      // Each thread must be guaranteed more than twice the four connections of a modest principal.
+      config.max_connections = std::max(64U, 32 * config.perimeters);
       config.max_subscriptions = 100;
       config.genesis.max_sessions = 128;
       config.genesis.reply_bytes = 1U << 20U;

@@ -208,7 +208,7 @@ class UnfenceCommand {
   }
 
   DisputeVerdict replay(const Unfencer& members, const Dispute& dispute) const {
-    say("replaying the disputed batches; --source omits this step");
+    say("replaying the disputed batches; --source with --confirm omits this step");
     const Time deadline = after_ms(timeout_ms);
     return members.judge(dispute, [&]() -> Result<void> {
       std::this_thread::sleep_for(std::chrono::milliseconds(100));
@@ -217,7 +217,8 @@ class UnfenceCommand {
     });
   }
 
-  /// Fails if the source may be the faulty member, so that only an operator can choose it.
+  /// Fails if the source may be the faulty member, so that only an operator can choose it. The operator must also
+  /// confirm that choice, unless the source's own replay supports it.
   Result<void> settle(const Unfencer& members, const UnfencePlan& plan) {
     const Dispute& dispute = plan.dispute.value();
     show_sides(dispute);
@@ -237,6 +238,9 @@ class UnfenceCommand {
       say("a replay supports neither side, so the program is not deterministic");
     }
 
+    const bool is_reproduced = verdict.depends_on_host || verdict.supported == 0;
+    if (is_reproduced && source != 0) return {};
+
     const Dispute::Side& rivals = dispute.sides[std::max<std::size_t>(verdict.supported.value_or(1), 1)];
     const DoubtedRequests replies = members.disputed(plan, rivals.front());
     result_["dispute"]["replies"] = replies;
@@ -244,13 +248,13 @@ class UnfenceCommand {
     say("with the state of {}, {}`replay bisect` on the bundles of two members names the fields that differ",
         names_of(rivals), replies.text());
     return fail(ErrorCode::diverged, fmt::format("nothing was done; choose a state:\n  to keep that of {}, run: {} "
-                                                 "--confirm\n  to keep that of node {}, run: {}",
+                                                 "--confirm\n  to keep that of node {}, run: {}{}",
                                                  names_of(rivals), command_from(rivals.front().node), plan.source.node,
-                                                 command_from(plan.source.node)));
+                                                 command_from(plan.source.node), is_reproduced ? "" : " --confirm"));
   }
 
   Result<void> explain(const Unfencer& members, const UnfencePlan& plan) {
-    if (plan.dispute && source == 0) LOCKSTEP_TRY(settle(members, plan));
+    if (plan.dispute && (source == 0 || !is_confirmed)) LOCKSTEP_TRY(settle(members, plan));
     if (!plan.needed_break.exists()) {
       say("node {} has the state that clients saw{}", plan.source.node,
           plan.source.last_break.exists() ? " since the last break" : "");

@@ -143,7 +143,8 @@ OutputQueue* stdout_queue = nullptr;
 OutputQueue* stderr_queue = nullptr;
 OutputQueue* log_file_queue = nullptr;
 
-std::atomic<bool> must_reopen_log{false};  // Relaxed: the flag publishes no data.
+std::atomic<bool> must_reopen_log{false};       // Relaxed: the flag publishes no data.
+std::atomic<bool> log_reopening_failed{false};  // Relaxed: it publishes no data.
 
 OutputQueue* log_queue() {
   return log_file_queue != nullptr ? log_file_queue : stderr_queue;
@@ -188,7 +189,9 @@ Result<OutputQueue*> start_log_file(const std::string& path) {
   return OutputQueue::start(target, [target, path] {
     report_dropped_lines();
     if (!must_reopen_log.exchange(false, std::memory_order_relaxed)) return;
-    if (const auto file = open_log_file(path))
+    const auto file = open_log_file(path);
+    log_reopening_failed.store(!file, std::memory_order_relaxed);
+    if (file)
       ::dup3(file->get(), target, O_CLOEXEC);
     else
       log(LogLevel::error, "log", "{}; logging continues in the old file", file.error().message);
@@ -237,6 +240,10 @@ Result<void> start_log(LogLevel level, LogFormat format, const std::string& path
   }));
   queue_standard_streams();
   return {};
+}
+
+bool has_log_reopening_failed() {
+  return log_reopening_failed.load(std::memory_order_relaxed);
 }
 
 void reopen_log() {

@@ -30,6 +30,8 @@ void log(LogLevel level, std::string_view subject, fmt::format_string<Args...> f
 
 /// Reopens the log file before the next entry is written. If that fails, the old file stays in use.
 void reopen_log();
+/// Returns true if the latest attempt to reopen the log file has failed.
+[[nodiscard]] bool has_log_reopening_failed();
 
 /// Waits until queued lines are written, for at most one second per destination. Call before the process ends or calls
 /// exec. Async-signal-safe.

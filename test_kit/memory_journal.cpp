@@ -61,7 +61,7 @@ void MemoryJournal::add_resolve(const Address& actor, std::uint64_t call, contro
 }
 
 BatchView MemoryJournal::seal_saving_checkpoint() {
-  append({.kind = RecordKind::checkpoint}, saving_checkpoint, time_ns_);
+  append({.kind = RecordKind::checkpoint}, saving_checkpoint(), time_ns_);
   return seal(time_ns_);
 }
 

@@ -335,7 +335,7 @@ TEST_CASE("a kept copy migrates only the changed actors, and equals a migration 
     for (std::uint64_t key = 0; key < 30; key += 3) upgrade.send(ref<Item<2>>(key).address(), 100 * key);
     upgrade.run(*switched);
     Scrubber& scrubber = switched->executor(0).get().scrubber();
-    scrubber.start(false);
+    scrubber.start(switched->corruption());
     for (int step = 0; step < 50; ++step) scrubber.step(0);
     CHECK(scrubber.corrupt_pages() == 0);
   }
@@ -364,7 +364,7 @@ TEST_CASE_FIXTURE(LiveUpgrade, "small actors are in shared memory once, and leav
   }
   const auto switched = switch_release();
   CHECK(shared_bytes() > 8000 * 2048);
-  switched->executor(0).get().scrubber().start(false);
+  switched->start_memory_checks();
   for (int step = 0; step < 200; ++step) switched->executor(0).get().scrubber().step(0);
   CHECK(shared_bytes() == 0);
 }
@@ -491,7 +491,7 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory gets huge pages, a
   ReplayStart handover{start.genesis, must(state.reader()), start.position};
   const auto live = must(handover.execution(application<Large>(), *start.genesis, {.sparse_buffers = true}));
   Scrubber& scrubber = live->executor(0).get().scrubber();
-  scrubber.start(false);
+  scrubber.start(live->corruption());
   for (int step = 0; step < 200; ++step) scrubber.step(0);
   CHECK(mapped_mib("ShmemPmdMapped:") >= 20);
   CHECK(scrubber.corrupt_pages() == 0);

@@ -1,5 +1,7 @@
 # Prometheus alerting rules for a scrape job named "lockstep". docs/guides/operations.md#alerts explains each alert.
 # Only the severity "critical" should page. Each runbook_url is a page of the manual.
+# docs/reference/faults.md#conditions lists the values of lockstep_condition. Nodes of version 0.6.0 lack that metric, so
+# the rules also read the older ones.
 groups:
   - name: lockstep
     rules:
@@ -19,43 +21,63 @@ groups:
           summary: "No member accepts requests"
           runbook_url: docs/guides/operations.md#recover
       - alert: LockstepDiverged
-        expr: lockstep_cluster_peer_diverged == 1 or lockstep_cluster_fenced == 1
+        expr: >-
+          lockstep_cluster_peer_diverged == 1 or lockstep_cluster_fenced == 1
+          or on (job, instance) lockstep_condition{name="fenced"} == 1
         labels: {severity: critical}
         annotations:
           summary: "A member's state has diverged"
           runbook_url: docs/guides/operations.md#divergence
       - alert: LockstepDataLost
-        expr: lockstep_cluster_data_lost == 1 or (lockstep_cluster_data_losses_total > 0 unless lockstep_cluster_data_losses_total offset 10m > 0)
+        expr: >-
+          lockstep_cluster_data_lost == 1 or (lockstep_cluster_data_losses_total > 0 unless lockstep_cluster_data_losses_total offset 10m > 0)
+          or on (job, instance) lockstep_condition{name="lost_writes"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reports that acknowledged writes may be lost"
           runbook_url: docs/guides/operations.md#lost-data-directory
+      - alert: LockstepFilesGone
+        expr: lockstep_condition{name="files_gone"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The data directory of {{ $labels.instance }} is gone; do not stop the node"
+          runbook_url: docs/guides/operations.md#lost-data-directory
       - alert: LockstepHalted
-        expr: lockstep_halted == 1
+        expr: >-
+          lockstep_halted == 1
+          or on (job, instance) lockstep_condition{name="halted"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has halted before a message that crashes the program"
           runbook_url: docs/guides/operations.md#halted-node
       - alert: LockstepDiskFull
-        expr: lockstep_disk_full == 1
+        expr: >-
+          lockstep_disk_full == 1
+          or on (job, instance) lockstep_condition{name="disk_full"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full"
           runbook_url: docs/guides/operations.md#full-disk
       - alert: LockstepMemoryFull
-        expr: lockstep_memory_full == 1
+        expr: >-
+          lockstep_memory_full == 1
+          or on (job, instance) lockstep_condition{name="memory_full"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The memory of {{ $labels.instance }} is full, so requests are rejected"
           runbook_url: docs/guides/operations.md#full-memory
       - alert: LockstepStateCorrupt
-        expr: lockstep_state_corrupt_pages > 0
+        expr: >-
+          lockstep_state_corrupt_pages > 0
+          or on (job, instance) lockstep_condition{name=~"corrupt_memory|untracked_write|memory_fault"} == 1
         labels: {severity: critical}
         annotations:
           summary: "State on {{ $labels.instance }} has changed without a tracked write"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepLinkDiverged
-        expr: lockstep_link_diverged == 1
+        expr: >-
+          lockstep_link_diverged == 1
+          or on (job, instance) lockstep_condition{name="stopped_link"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The link from {{ $labels.from }} to {{ $labels.to }} has stopped"
@@ -74,8 +96,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve clients"
           runbook_url: docs/guides/operations.md#recover
+      - alert: LockstepNeedsOperator
+        expr: lockstep_condition{name=~"hash_log_failed|suspended_query|replay_differs"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the condition {{ $labels.name }}"
+          runbook_url: docs/guides/operations.md#recover
+      - alert: LockstepMessagesLost
+        expr: lockstep_condition{name="lost_messages"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A sent message was lost, and no client was told"
+          runbook_url: docs/guides/operations.md#lost-messages
       - alert: LockstepCrashSkipped
-        expr: lockstep_skipped_crashes > 0
+        expr: >-
+          lockstep_skipped_crashes > 0
+          or on (job, instance) lockstep_condition{name="skipped"} == 1
         labels: {severity: warning}
         annotations:
           summary: "A message crashed the program and was skipped"
@@ -87,7 +123,9 @@ groups:
           summary: "{{ $labels.instance }} uses 80% of the memory at which it rejects requests"
           runbook_url: docs/guides/operations.md#full-memory
       - alert: LockstepPeerDisconnected
-        expr: lockstep_cluster_peer_connected == 0
+        expr: >-
+          lockstep_cluster_peer_connected == 0
+          or on (job, instance) lockstep_condition{name="disconnected"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -114,27 +152,35 @@ groups:
           summary: "The leader keeps changing"
           runbook_url: docs/guides/operations.md#members-and-leadership
       - alert: LockstepRecovering
-        expr: lockstep_cluster_recovering == 1
+        expr: >-
+          lockstep_cluster_recovering == 1
+          or on (job, instance) lockstep_condition{name="recovering"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is new or has lost batches, and has not caught up"
           runbook_url: docs/guides/operations.md#members-and-leadership
       - alert: LockstepRepairing
-        expr: lockstep_repairing > 0
+        expr: >-
+          lockstep_repairing > 0
+          or on (job, instance) lockstep_condition{name="repairing"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has been repairing its journal for five minutes"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepSnapshotsAbandoned
-        expr: increase(lockstep_snapshots_abandoned_total[1h]) > 3
+        expr: >-
+          increase(lockstep_snapshots_abandoned_total[1h]) > 3
+          or on (job, instance) lockstep_condition{name="snapshot_failed"} == 1
         labels: {severity: warning}
         annotations:
           summary: "The snapshots of {{ $labels.instance }} fail"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepClockWrong
-        expr: lockstep_clock_alarm == 1
+        expr: >-
+          lockstep_clock_alarm == 1
+          or on (job, instance) lockstep_condition{name="wrong_clock"} == 1
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} disagrees with cluster time"
@@ -188,25 +234,33 @@ groups:
           summary: "Requests arrive faster than {{ $labels.instance }} takes them"
           runbook_url: docs/guides/troubleshooting.md#backpressure
       - alert: LockstepActorLogFailed
-        expr: lockstep_actor_log_failed == 1
+        expr: >-
+          lockstep_actor_log_failed == 1
+          or on (job, instance) lockstep_condition{name="log_failed"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has stopped writing the actor log"
+          summary: "{{ $labels.instance }} cannot write a log file"
           runbook_url: docs/guides/operations.md#capacity
       - alert: LockstepHostedSaveFailed
-        expr: increase(lockstep_hosted_failed_saves_total[1h]) > 0
+        expr: >-
+          increase(lockstep_hosted_failed_saves_total[1h]) > 0
+          or on (job, instance) lockstep_condition{name="save_failed"} == 1
         labels: {severity: warning}
         annotations:
           summary: "A hosted object of {{ $labels.type }} cannot be saved"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepJournalCorrupt
-        expr: lockstep_journal_corrupt == 1
+        expr: >-
+          lockstep_journal_corrupt == 1
+          or on (job, instance) lockstep_condition{name="corrupt_journal"} == 1
         labels: {severity: warning}
         annotations:
           summary: "An old journal segment of {{ $labels.instance }} is corrupt"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepCallsStuck
-        expr: lockstep_calls_stuck > 0
+        expr: >-
+          lockstep_calls_stuck > 0
+          or on (job, instance) lockstep_condition{name="stuck"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -246,7 +300,9 @@ groups:
           summary: "The shadowed build gives other results"
           runbook_url: docs/guides/operations.md#handlers
       - alert: LockstepCredentialsStale
-        expr: lockstep_credentials_stale == 1
+        expr: >-
+          lockstep_credentials_stale == 1
+          or on (job, instance) lockstep_condition{name="stale_credentials"} == 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot load its credentials, so revocations have no effect"

@@ -141,6 +141,25 @@ tests:
           - {labels: '{alertname="LockstepJournalCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepCredentialsStale"}', value: 1}
+  - name: a condition fires its alert once, also if an older metric reports it too
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_condition{name="files_gone"}', values: '1'}
+      - {series: 'lockstep_condition{name="lost_messages"}', values: '1'}
+      - {series: 'lockstep_condition{name="suspended_query"}', values: '1'}
+      - {series: 'lockstep_condition{name="memory_fault"}', values: '1'}
+      - {series: 'lockstep_condition{name="halted"}', values: '1'}
+      - {series: 'lockstep_halted', values: '1'}
+      - {series: 'lockstep_condition{name="disk_full"}', values: '0'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0s
+        exp_samples:
+          - {labels: '{alertname="LockstepFilesGone"}', value: 1}
+          - {labels: '{alertname="LockstepMessagesLost"}', value: 1}
+          - {labels: '{alertname="LockstepNeedsOperator"}', value: 1}
+          - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
+          - {labels: '{alertname="LockstepHalted"}', value: 1}
   - name: the alert for lost data clears once the member has caught up
     interval: 1m
     input_series:

@@ -17,6 +17,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <utility>
@@ -41,6 +42,14 @@ enum class WriteMode {
   plain,       ///< The data is durable only after a later sync.
   synced,      ///< The data is durable on completion (RWF_DSYNC). Other writes to the file may not be.
   background,  ///< Like `plain`, but another thread starts the write. That is slower, but costs the caller less.
+};
+
+/// Tells a file from another one that has had the same path (`st_dev` and `st_ino` in inode(7)).
+struct FileIdentity {
+  std::uint64_t device = 0;
+  std::uint64_t inode = 0;
+
+  friend bool operator==(const FileIdentity&, const FileIdentity&) = default;
 };
 
 class Pacer;
@@ -91,6 +100,10 @@ class Disk {
   [[nodiscard]] virtual Result<FileId> open_directory(const std::string& path) = 0;
   /// Returns the free space that an unprivileged user may use in `directory`, or UINT64_MAX if it is unknown.
   [[nodiscard]] virtual std::uint64_t available_bytes(const std::string& /*directory*/) { return UINT64_MAX; }
+  /// Returns the identity of a file or a directory, or nullopt if there is none at `path`.
+  [[nodiscard]] virtual Result<std::optional<FileIdentity>> identify(const std::string& path) {
+    return system_failure("identify", path, ENOTSUP);
+  }
 
   // Optional I/O throttling for background tasks. These calls have an effect only on the Disk object that a task
   // receives when submit_background() runs it.

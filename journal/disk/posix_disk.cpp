@@ -243,6 +243,13 @@ std::uint64_t PosixFiles::available_bytes(const std::string& directory) {
   return std::uint64_t{space.f_bavail} * space.f_frsize;
 }
 
+Result<std::optional<FileIdentity>> PosixFiles::identify(const std::string& path) {
+  struct stat about{};
+  if (::stat(path.c_str(), &about) == 0) return FileIdentity{about.st_dev, about.st_ino};
+  if (errno == ENOENT || errno == ENOTDIR || errno == ESTALE) return std::nullopt;
+  return system_failure("identify", path, errno);
+}
+
 Result<FileId> PosixFiles::open_directory(const std::string& path) {
   const int fd = ::open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (fd < 0) return system_failure("open directory", path, errno);

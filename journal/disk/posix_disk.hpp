@@ -36,6 +36,7 @@ class PosixFiles : public Disk {
   Result<void> lock(FileId file) override;
   Result<FileId> open_directory(const std::string& path) override;
   std::uint64_t available_bytes(const std::string& directory) override;
+  Result<std::optional<FileIdentity>> identify(const std::string& path) override;
 };
 
 [[nodiscard]] inline int descriptor_of(FileId file) {

@@ -36,7 +36,7 @@ enum class RecordKind : std::uint8_t {
   freeze = 8,         ///< An upgrade starts. See runtime/core/upgrade_record.hpp for this kind and the next two.
   activate = 9,       ///< An upgrade completes: the new release executes all later batches.
   abandon = 10,       ///< The upgrade is cancelled.
-  checkpoint = 11,    ///< The state is hashed here. Alone in its batch (payload: none, or saving_checkpoint).
+  checkpoint = 11,    ///< The state is hashed here. Alone in its batch (payload: none, or saving_checkpoint()).
   /// Asks for the reply to an earlier attempt of a request, and never runs it. Has a message's header. Its payload,
   /// if any, must equal that of the earlier attempt.
   lookup = 12,

@@ -176,8 +176,8 @@ Result<bool> SnapshotWriter::verify() {
   return verifier_->step();
 }
 
-Result<void> SnapshotWriter::publish() {
-  const std::string path = directory_ + "/" + snapshot_name(index_);
+Result<void> SnapshotWriter::publish(std::string_view suffix) {
+  const std::string path = directory_ + "/" + snapshot_name(index_) + std::string(suffix);
   verifier_.reset();
   file_.close();
   LOCKSTEP_TRY(disk_->rename(temporary_path(), path));

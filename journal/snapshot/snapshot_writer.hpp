@@ -15,6 +15,7 @@
 #include <deque>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/error.hpp"
@@ -46,8 +47,8 @@ class SnapshotWriter {
   [[nodiscard]] Result<void> seal(SnapshotHeader header, std::span<const std::byte> manifest = {});
   /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();
-  /// Durably renames the file to snapshot_name().
-  [[nodiscard]] Result<void> publish();
+  /// Durably renames the file to snapshot_name(), followed by `suffix`.
+  [[nodiscard]] Result<void> publish(std::string_view suffix = {});
 
   /// Returns the snapshot's digest. It is valid once seal() has completed the file.
   [[nodiscard]] const Digest& digest() const { return digest_; }

@@ -112,6 +112,15 @@ Result<FileId> MemoryDisk::open_directory(const std::string& path) {
   return add_handle({nullptr, without_trailing_slash(path), false, false});
 }
 
+Result<std::optional<FileIdentity>> MemoryDisk::identify(const std::string& path) {
+  if (faults_.dead()) return std::unexpected(system_error("identify", path, EIO));
+  if (directories_.contains(without_trailing_slash(path))) return FileIdentity{};
+
+  const auto found = names_.find(path);
+  if (found == names_.end()) return std::nullopt;
+  return FileIdentity{.inode = reinterpret_cast<std::uintptr_t>(found->second.get())};
+}
+
 void MemoryDisk::close(FileId file) {
   const auto number = static_cast<std::int32_t>(file);
   if (const auto held = locks_.find(number); held != locks_.end()) {

@@ -99,6 +99,7 @@ class MemoryDisk final : public Disk {
   Result<void> lock(FileId file) override;
   std::uint64_t available_bytes(const std::string&) override { return free_bytes_; }
   Result<FileId> open_directory(const std::string& path) override;
+  Result<std::optional<FileIdentity>> identify(const std::string& path) override;
 
   void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
                     WriteMode mode) override;

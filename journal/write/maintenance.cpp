@@ -18,7 +18,9 @@ JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string d
     : hard_state_(std::move(hard_state)),
       directory_(std::move(directory)),
       state_(hard_state_.value()),
-      segments_(std::move(segments)) {}
+      segments_(std::move(segments)) {
+  mark_needed_segments();
+}
 
 bool JournalMaintenance::request_prune_oldest(std::span<const std::uint64_t> snapshots) {
   if (segments_.size() < 2 || segments_[1].first_index > state_.previous_snapshot_index) return false;
@@ -78,6 +80,14 @@ void JournalMaintenance::stored(const HardState& next) {
   if (next.recovery_state == RecoveryState::normal) normal_state_pending_ = false;
   if ((next.flags & hard_state_has_truncates) != 0) truncate_flag_pending_ = false;
   std::erase_if(segments_, [&](const SegmentStart& segment) { return segment.segment_id < next.oldest_segment_id; });
+  mark_needed_segments();
+}
+
+void JournalMaintenance::mark_needed_segments() {
+  std::uint64_t first_needed = state_.oldest_segment_id;
+  for (const SegmentStart& segment : segments_)
+    if (segment.first_index <= state_.snapshot_index) first_needed = segment.segment_id;
+  marks_->first_needed.store(first_needed, std::memory_order_relaxed);
 }
 
 std::uint64_t JournalMaintenance::oldest_segment_to_keep(const HardState& next) const {

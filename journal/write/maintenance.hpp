@@ -11,7 +11,9 @@
 ///
 /// run() is called by the writer's background task. All other calls belong to the writer's thread.
 
+#include <atomic>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -42,6 +44,14 @@ struct SegmentStart {
   std::uint64_t first_index = 0;  ///< Index of the segment's first batch, or of the next batch if it is empty.
 };
 
+/// Tells another thread which segment files the journal depends on. Both IDs only rise.
+struct SegmentMarks {
+  /// A start from the newest snapshot needs no earlier segment. Relaxed: it publishes no data.
+  std::atomic<std::uint64_t> first_needed{0};
+  /// No later segment gets a new file. The release store precedes the rename of that file.
+  std::atomic<std::uint64_t> last_packed{0};
+};
+
 class JournalMaintenance {
  public:
   /// Takes over the hard state file. `segments` lists the journal's segments in order, without the preallocated ones.
@@ -51,6 +61,8 @@ class JournalMaintenance {
   [[nodiscard]] const HardState& state() const { return state_; }
   /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
+
+  [[nodiscard]] SegmentMarks& marks() { return *marks_; }
 
   /// Records the two newest snapshots in the hard state, once the journal is durable up to `mark.index`. The snapshot
   /// files must already be durable under their final names. A later call replaces a pending one.
@@ -114,12 +126,14 @@ class JournalMaintenance {
 
   /// Records that `next` is now on disk: makes it the current hard state and clears the requests that it satisfies.
   void stored(const HardState& next);
+  void mark_needed_segments();
   [[nodiscard]] std::uint64_t oldest_segment_to_keep(const HardState& next) const;
 
   HardStateFile hard_state_;
   std::string directory_;
   HardState state_;
   std::vector<SegmentStart> segments_;
+  std::unique_ptr<SegmentMarks> marks_ = std::make_unique<SegmentMarks>();
   std::optional<KeptSnapshots> pending_mark_;
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;

@@ -56,7 +56,12 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
 }
 
 void JournalWriter::pack_later(const SegmentUsage& segment) {
-  if (options_.pack) packing_.add(segment);
+  if (!options_.pack) return;
+
+  std::atomic<std::uint64_t>& last_packed = maintenance_.marks().last_packed;
+  last_packed.store(std::max(last_packed.load(std::memory_order_relaxed), segment.segment_id),
+                    std::memory_order_release);
+  packing_.add(segment);
 }
 
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,

@@ -131,7 +131,7 @@ Checked<void> EventStream::open(Connection& connection, const Resource& resource
   } else if (from != "end") {
     return reject(problems::invalid_field, "from must be a stream position, oldest or end", "from");
   }
-  if (const auto error = subscriptions_.open(connection, wanted, *this)) return std::unexpected(problem_of(*error));
+  if (const auto error = subscriptions_.open(connection, wanted, *this)) return std::unexpected(explain(*error));
   exchange.request.keeps_alive = false;
   exchange.stage = Exchange::Stage::subscribing;
   return {};
@@ -181,11 +181,17 @@ void EventStream::append_item(Connection& connection, const wire::StreamItem& it
   }
 }
 
+Problem EventStream::explain(const wire::ErrorBody& error) const {
+  Problem problem = problem_of(error);
+  if (error.code == wire::WireError::not_leader) problem.message = intake_.not_leader_text();
+  return problem;
+}
+
 bool EventStream::write_end(Connection& connection, std::uint64_t, const wire::ErrorBody& error) {
   if (exchange_of(connection).stage == Exchange::Stage::subscribing)
-    exchange_of(connection).respond(outbox_.open(connection), problem_of(error));
+    exchange_of(connection).respond(outbox_.open(connection), explain(error));
   else
-    outbox_.open(connection) += fmt::format("event: error\ndata: {}\n\n", problem_of(error).json());
+    outbox_.open(connection) += fmt::format("event: error\ndata: {}\n\n", explain(error).json());
   return true;
 }
 
@@ -261,7 +267,7 @@ std::string_view text_of(Interruption why) {
     case Interruption::leadership_lost:
       return "the node is no longer the leader";
     case Interruption::disk_full:
-      return disk_full_text;
+      return disk_full_text();
     case Interruption::credential_revoked:
       return "the credential was revoked";
     case Interruption::principal_blocked:
@@ -292,7 +298,7 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       options_(std::move(options)),
       router_(context.application),
       bodies_(context.application.message_types(), intake_.max_payload_bytes()),
-      events_(context.subscriptions, outbox_, bodies_),
+      events_(context.intake, context.subscriptions, outbox_, bodies_),
       openapi_(openapi_document(context.application)) {}
 
 Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
@@ -529,12 +535,12 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
 }
 
 Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {
-  if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
-  if (admission == Admission::memory_full) return {problems::unavailable, std::string(memory_full_text)};
+  if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text())};
+  if (admission == Admission::memory_full) return {problems::unavailable, std::string(memory_full_text())};
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
   if (const std::uint64_t leader = intake_.leader();
       leader == 0 || leader == options_.member || intake_.members().empty())
-    return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};
+    return {problems::not_leader, std::string(intake_.outage_text())};
   const std::string url = leader_url(intake_);
   if (url.empty()) return {problems::not_leader, "the leader does not serve HTTP; set [http] listen on every member"};
   Problem problem{.kind = problems::not_leader,

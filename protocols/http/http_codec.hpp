@@ -32,8 +32,8 @@ namespace lockstep::http {
 /// only.
 class EventStream final : public StreamSink {
  public:
-  EventStream(Subscriptions& subscriptions, Outbox& outbox, MessageBodies& bodies)
-      : subscriptions_(subscriptions), outbox_(outbox), bodies_(bodies) {}
+  EventStream(const Intake& intake, Subscriptions& subscriptions, Outbox& outbox, MessageBodies& bodies)
+      : intake_(intake), subscriptions_(subscriptions), outbox_(outbox), bodies_(bodies) {}
 
   /// Starts a subscription at the position in the request's Last-Event-ID header or `from` parameter.
   [[nodiscard]] Checked<void> open(Connection& connection, const Resource& resource);
@@ -46,6 +46,9 @@ class EventStream final : public StreamSink {
   void append_item(Connection& connection, const wire::StreamItem& item, std::uint32_t message_type,
                    std::span<const std::byte> message);
 
+  [[nodiscard]] Problem explain(const wire::ErrorBody& error) const;
+
+  const Intake& intake_;
   Subscriptions& subscriptions_;
   Outbox& outbox_;
   MessageBodies& bodies_;

@@ -18,6 +18,7 @@
 #include "lockstep/detail/timers.hpp"
 #include "replay/core/position.hpp"
 #include "runtime/core/blocked_principals.hpp"
+#include "runtime/core/checkpoint.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
 
@@ -157,6 +158,8 @@ nlohmann::json control_fields(const RecordView& record) {
   if (const auto found = break_in(record)) return *found;
   if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
+  if (kind == RecordKind::checkpoint && payload.size() > 1)
+    return {{"saves_objects", true}, {"rehashed_types", rehashed_types(payload)}};
   if (kind == RecordKind::checkpoint && !payload.empty()) return {{"saves_objects", true}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact)
     return nlohmann::json::object();

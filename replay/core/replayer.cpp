@@ -424,7 +424,7 @@ Result<std::optional<StateView>> Replayer::state(const Address& actor) {
 }
 
 Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std::unique_ptr<Executor>> executors,
-                         SnapshotHeader header, const Application& application) {
+                         SnapshotHeader header, const Application& application, std::string_view suffix) {
   if (!header.last_break.exists()) header.last_break = executors[0]->last_break();
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
   std::vector<std::vector<SavedTables>> saved;
@@ -435,7 +435,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
   }
   LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
-  return writer.publish();
+  return writer.publish(suffix);
 }
 
 Result<void> save_snapshot(Replayer& replayer, const std::string& to) {

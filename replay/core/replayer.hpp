@@ -168,10 +168,10 @@ template <class Attempt>
 }
 
 /// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`. Adds the executors' last
-/// break to `header`, unless it has one.
+/// break to `header`, unless it has one. `suffix` follows the usual name of the file.
 [[nodiscard]] Result<void> save_shards(Disk& disk, const std::string& to,
                                        std::span<const std::unique_ptr<Executor>> executors, SnapshotHeader header,
-                                       const Application& application);
+                                       const Application& application, std::string_view suffix = {});
 
 /// Writes the state of `replayer`, which must be at the end of a batch, as a snapshot in the existing directory `to`.
 [[nodiscard]] Result<void> save_snapshot(Replayer& replayer, const std::string& to);

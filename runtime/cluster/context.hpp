@@ -123,7 +123,9 @@ struct Context : Dependencies {
   /// The engine of this fenced member has a real snapshot from before the divergence, which it may send to a peer.
   bool has_snapshot_before_fence = false;
   consensus::Index lost_index = 0;  ///< Set by fail_after_loss().
-  /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp).
+  bool has_corrupt_memory = false;  ///< Set by the CorruptionResponse.
+  /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp), and so does
+  /// corrupt memory.
   std::uint64_t commit_limit = UINT64_MAX;
 };
 

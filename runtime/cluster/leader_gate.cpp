@@ -13,6 +13,7 @@ namespace lockstep::cluster {
 const char* LeaderGate::find_obstacle() const {
   const consensus::Status& status = context_.engine.status();
   if (divergence_.is_fenced()) return "it is fenced";
+  if (context_.has_corrupt_memory) return "its memory is corrupt";
   if (context_.is_log_only) return "it has stopped applying the log";
   if (context_.state.has_ended()) return "it is stopping or restarting";
   if (divergence_.awaits_break()) return "it has not yet executed the break record";
@@ -28,7 +29,8 @@ const char* LeaderGate::find_obstacle() const {
 }
 
 void LeaderGate::update_candidacy() {
-  const bool may_lead = !is_clock_off_ && divergence_.may_lead() && !losses_.may_be_erased();
+  const bool may_lead =
+      !is_clock_off_ && !context_.has_corrupt_memory && divergence_.may_lead() && !losses_.may_be_erased();
   if (may_lead != may_lead_) context_.engine.may_lead(may_lead);
   may_lead_ = may_lead;
 }
@@ -61,6 +63,13 @@ void LeaderGate::update() {
     context_.served.last = context_.pool.committed().read();
     context_.sequencer.set_step_downs(leadership.step_down());
   }
+}
+
+void LeaderGate::close() {
+  context_.sequencer.set_sequencing(false);
+  context_.sequencer.set_step_downs(context_.leadership.step_down());
+  context_.leadership.leader.store(0, std::memory_order_relaxed);
+  ++changes_;
 }
 
 void LeaderGate::watch_clock(const Now& now) {

@@ -30,6 +30,8 @@ class LeaderGate {
 
   /// Publishes the leader's ID to other threads, and starts or stops accepting client writes.
   void update();
+  /// Disconnects the waiting clients, and forgets the leader. The replicator must have ended.
+  void close();
   /// Returns how often this node has started or stopped accepting writes.
   [[nodiscard]] std::uint64_t changes() const { return changes_; }
   /// Samples the peers' clocks and updates cluster time, the shared clock used for timestamps. A node with a skewed

@@ -34,6 +34,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
     : context_(std::move(dependencies)),
       changer_(changer),
       stored_(std::move(stored)),
+      are_files_gone_(options.are_files_gone),
       publisher_(context_),
       losses_(context_, stored_),
       progress_(context_, losses_, options.progress),
@@ -41,6 +42,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       roster_(context_, stored_),
       skips_(context_, roster_, losses_, options.skips),
       divergence_(context_, transfer_, skips_, options.divergence),
+      corruption_(context_, transfer_, options.corruption),
       gate_(context_, transfer_, divergence_, losses_),
       snapshots_(context_, divergence_, stored_.snapshot),
       repair_(context_, transfer_, snapshots_),
@@ -131,6 +133,7 @@ inline bool Replicator::has_input() {
     schedule_next_cycle(now, runs_maintenance);
   } else {
     is_steady_ = false;
+    withdraw_if_files_are_gone();
   }
 
   if (context_.lost_index != 0) progress_.report_loss();
@@ -495,6 +498,9 @@ inline void Replicator::postpone_maintenance(const Now& now) {
   LOCKSTEP_ASSERT(!context_.is_log_only || !context_.leadership.sequencing.load(std::memory_order_relaxed),
                   "a log-only member must not accept requests");
 
+  withdraw_if_files_are_gone();
+  if (has_withdrawn()) return 1;
+
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
@@ -509,6 +515,7 @@ inline void Replicator::postpone_maintenance(const Now& now) {
   repair_.reopen_if_corrupt();
 
   gate_.watch_clock(now);
+  corruption_.poll();
   step_down();
   if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
     (void)transfer_leadership_to(successor);  // Retried later.
@@ -695,6 +702,19 @@ void Replicator::step_down() {
   apply_update();
   publish_status();
   transfer_.clear_request();
+}
+
+/// A vote or an acknowledgement promises that a restart finds it on the disk, so this member may give no more.
+[[gnu::noinline]] void Replicator::withdraw_if_files_are_gone() {
+  if (!are_files_gone_()) return;
+  deadline_ns_ = INT64_MAX;
+  if (has_withdrawn()) return;
+
+  context_.state.fail_with(
+      {ErrorCode::io, context_.directory + ": the node's files are gone, so the state in its memory ends with it"});
+  gate_.close();
+  context_.peers.disconnect();
+  has_withdrawn_.store(true, std::memory_order_release);
 }
 
 [[gnu::noinline]] void Replicator::publish_status() {

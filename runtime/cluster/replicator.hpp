@@ -19,11 +19,13 @@
 ///   soon as the batch commits.
 ///
 /// The node stops if a write or sync fails, or if the leader's log conflicts with committed data. The node restarts as
-/// log-only if its state has diverged, and restarts for repair if its journal is corrupt.
+/// log-only if its state has diverged, and restarts for repair if its journal or its memory is corrupt. If its files
+/// are gone, it leaves its peers and stays up.
 ///
 /// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
 #include <cstdint>
+#include <functional>
 #include <future>
 #include <mutex>
 #include <optional>
@@ -33,6 +35,7 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/hash_secret_agreement.hpp"
+#include "runtime/cluster/health/corruption_response.hpp"
 #include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/leader_gate.hpp"
 #include "runtime/cluster/log_appender.hpp"
@@ -54,6 +57,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
     std::uint64_t executed_batch = 0;  ///< The last batch that an earlier process is known to have executed.
     ProgressOptions progress = {};
     DivergenceMonitor::Options divergence = {};
+    CorruptionResponse::Options corruption = {};
+    std::function<bool()> are_files_gone = [] { return false; };
     /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
     consensus::Membership initial_members = {};
   };
@@ -68,7 +73,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   /// See Sequencer::may_have_work() for the other input.
-  [[nodiscard]] bool may_have_work() const override { return has_reads(); }
+  [[nodiscard]] bool may_have_work() const override { return has_reads() && !has_withdrawn(); }
 
   /// Broadcasts this member's state hashes and compares them with those of peers. Call on the replicator's thread.
   void take_checkpoint(const Checkpoint& checkpoint, bool is_served) {
@@ -77,6 +82,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   /// Use these two results on the replicator's thread, or after it has stopped.
   [[nodiscard]] const ServedBatches& served() const { return context_.served; }
   [[nodiscard]] const std::optional<Fence>& fence() const { return divergence_.fence(); }
+  /// See CorruptionResponse. Has the thread rule of the two functions above.
+  [[nodiscard]] bool has_only_copy() const { return corruption_.has_only_copy(); }
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
   /// See DivergenceMonitor::order_fence(). Thread-safe.
@@ -107,6 +114,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool failed() const { return context_.state.failed(); }
   /// Returns true if the node needs an in-process restart: after a state mismatch, for repair or to install a snapshot.
   [[nodiscard]] bool wants_reopening() const { return context_.state.wants_reopening(); }
+  /// Returns true once the node has stopped committing because its files are gone.
+  [[nodiscard]] bool has_withdrawn() const { return has_withdrawn_.load(std::memory_order_acquire); }
   /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return context_.state.failure(); }
   /// Returns the engine status as of the last maintenance.
@@ -158,6 +167,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int append_operator_records(const Now& now);
   void seal_last_checkpoint();
   void step_down();
+  void withdraw_if_files_are_gone();
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
   void accept(const Result<void>& done);
@@ -177,6 +187,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   consensus::Index checked_commit_index_ = 0;
   consensus::Index learned_commit_index_ = 0;  ///< The highest that came from the disk or from a leader.
   bool was_leader_ = false;
+  std::function<bool()> are_files_gone_;
+  std::atomic<bool> has_withdrawn_{false};  // The release store follows the last commit.
 
   std::int64_t deadline_ns_ = 0;
   bool is_steady_ = false;  ///< The last duty cycle has left nothing that can proceed without input or a deadline.
@@ -210,6 +222,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   PeerRoster roster_;
   SkipAgreement skips_;
   DivergenceMonitor divergence_;
+  CorruptionResponse corruption_;
   LeaderGate gate_;
   SnapshotTransfer snapshots_;
   RepairResponder repair_;

@@ -216,7 +216,7 @@ void SkipAgreement::store_vote(const SkipVote& vote) {
 void SkipAgreement::end_round(const std::vector<Skip>& decision) {
   for (const Skip& skip : decision) adopt(skip);
   store_vote({.round = stored_vote_.round + 1});
-  context_.commit_limit = UINT64_MAX;
+  if (!context_.has_corrupt_memory) context_.commit_limit = UINT64_MAX;
   if (file_->is_crash_outdated()) schedule_reopening();
 }
 

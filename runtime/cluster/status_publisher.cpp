@@ -36,7 +36,7 @@ void add_others(const MemberFacts& facts, std::vector<Sample>& all) {
     if (other.member.id != facts.self)
       add("lockstep_cluster_peer_connected", "1 if the peer is connected.", other, other.is_connected ? 1 : 0);
   for (const MemberView& other : facts.members)
-    if (other.progress)
+    if (other.progress && other.progress->match_index != 0)  // Otherwise the peer has not answered in this term.
       add("lockstep_cluster_peer_lag_batches", "Batches in the leader's log that are not yet durable on the peer.",
           other,
           static_cast<double>(facts.status.last_index -

@@ -1,9 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/core/checkpoint.hpp"
 
+#include <algorithm>
 #include "base/state_digest.hpp"
 
 namespace lockstep {
+
+std::vector<std::byte> saving_checkpoint(std::span<const std::uint32_t> rehashed_types) {
+  std::vector<std::byte> payload(1 + rehashed_types.size_bytes(), std::byte{1});
+  std::ranges::copy(std::as_bytes(rehashed_types), payload.begin() + 1);
+  return payload;
+}
+
+std::vector<std::uint32_t> rehashed_types(std::span<const std::byte> payload) {
+  if (payload.empty()) return {};
+
+  std::vector<std::uint32_t> types((payload.size() - 1) / sizeof(std::uint32_t));
+  const std::span<std::byte> bytes = std::as_writable_bytes(std::span(types));
+  std::ranges::copy(payload.subspan(1, bytes.size()), bytes.begin());
+  return types;
+}
 
 Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<const ShardDigests> shards) {
   std::vector<Digest> states;

@@ -52,8 +52,11 @@ struct ServedBatches {
   return is_checkpoint(batch.header->first_seq, batch.header->record_count, interval);
 }
 
-/// The payload of a checkpoint record that first saves all hosted objects.
-inline constexpr std::byte saving_checkpoint[] = {std::byte{1}};
+/// Returns the payload of a checkpoint record that first saves all hosted objects: the byte 1, and a u32 for each of
+/// `rehashed_types`. The actors of those types are hashed anew, which adopts a handler's untracked writes.
+[[nodiscard]] std::vector<std::byte> saving_checkpoint(std::span<const std::uint32_t> rehashed_types = {});
+/// Returns the types in the payload of a checkpoint record.
+[[nodiscard]] std::vector<std::uint32_t> rehashed_types(std::span<const std::byte> payload);
 
 /// Returns true if this batch saves all hosted objects, so that the next release can take the state after it.
 [[nodiscard]] inline bool saves_objects(const BatchView& batch) {

@@ -33,6 +33,8 @@ struct SnapshotControl {
 
   /// Aborts the current snapshot. The SnapshotAgent clears it once all executors have stopped sending pages.
   std::atomic<bool> abandoned{false};
+  /// Set for good once the state is corrupt or the data directory is gone. Each snapshot then fails.
+  std::atomic<bool> is_forbidden{false};
   /// Set by an executor whose copies have grown so large that the current snapshot must be written at full speed.
   std::atomic<bool> hurried{false};
   /// Asks the leader's sequencer for a checkpoint, because a follower needs one to start its own snapshot.

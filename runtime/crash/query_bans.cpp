@@ -40,7 +40,10 @@ QueryBans::Report QueryBans::note_failure(const Source& source, const Failure& f
     history.penalty_end_ns = std::max(history.penalty_end_ns, now_ns) + penalty_factor * failure.duration_ns;
   }
   history.leaked_bytes = std::max<std::int64_t>(0, history.leaked_bytes + failure.leaked_bytes);
-  if (history.leaked_bytes >= leak_limit_bytes) return Report::disabled;
+  if (history.leaked_bytes >= leak_limit_bytes) {
+    has_suspended_.store(true, std::memory_order_relaxed);
+    return Report::disabled;
+  }
   if (now_ns < history.next_report_ns) return Report::nothing;
   history.next_report_ns = now_ns + backtrace_interval_ns;
   return Report::backtrace;

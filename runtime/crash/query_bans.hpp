@@ -44,6 +44,8 @@ class QueryBans {
   /// Returns the time limit for a query, or nullopt if the query must be rejected. `now_ns` is monotonic.
   [[nodiscard]] std::optional<TimeLimit> admit(const Source& source, std::int64_t now_ns);
   Report note_failure(const Source& source, const Failure& failure, std::int64_t now_ns);
+  /// Returns true once note_failure() has returned Report::disabled.
+  [[nodiscard]] bool has_suspended() const { return has_suspended_.load(std::memory_order_relaxed); }
 
  private:
   struct History {
@@ -60,6 +62,7 @@ class QueryBans {
   // Lets the queries of a handler that has never failed skip the mutex. Bit (handler % 64) is set at the handler's
   // first failure. Relaxed, because the mutex guards the data in `handlers_`.
   std::atomic<std::uint64_t> failed_bits_{0};
+  std::atomic<bool> has_suspended_{false};  // Relaxed: it publishes no data.
   std::mutex mutex_;
   std::map<std::uint32_t, History> handlers_;
 };

@@ -297,6 +297,24 @@ std::uint64_t Execution::queued_upgrades() const {
   return sum;
 }
 
+void Execution::start_memory_checks() {
+  for (const auto& each : executors_) each->scrubber().start(corruption_);
+}
+
+void Execution::stop_output() {
+  gate_.close();
+  hold_queries(true);
+  snapshots_.is_forbidden.store(true, std::memory_order_relaxed);
+}
+
+bool Execution::has_corrupt_actor(std::uint32_t type) {
+  return std::ranges::any_of(executors_, [&](const auto& each) { return each->scrubber().has_corrupt_actor(type); });
+}
+
+void Execution::rehash(std::uint32_t type) {
+  for (const auto& each : executors_) each->scrubber().rehash(type);
+}
+
 std::uint64_t Execution::corrupt_pages() const {
   std::uint64_t sum = 0;
   for (const auto& each : executors_) sum += each->scrubber().corrupt_pages();
@@ -304,7 +322,7 @@ std::uint64_t Execution::corrupt_pages() const {
 }
 
 void Execution::hold_queries(bool hold) {
-  for (const auto& each : query_servers_) each->hold_queries(hold);
+  for (const auto& each : query_servers_) each->hold_queries(hold || corruption_.is_raised());
 }
 
 bool Execution::have_queries_stopped() const {

@@ -35,6 +35,7 @@
 #include "runtime/executor/executor_handle.hpp"
 #include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/hosted/rebuild_difference.hpp"
+#include "runtime/executor/maintenance/corruption_alarm.hpp"
 #include "runtime/executor/sessions/reply_store.hpp"
 #include "runtime/executor/snapshots/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -167,6 +168,16 @@ class Execution {
   [[nodiscard]] std::uint64_t stuck_handlers() const;
   /// See HostHandle::queued_upgrades().
   [[nodiscard]] std::uint64_t queued_upgrades() const;
+  /// Returns true if a query handler is suspended until the node restarts. Thread-safe.
+  [[nodiscard]] bool has_suspended_query() const { return query_bans_.has_suspended(); }
+
+  /// Starts the scrubbers. Their first finding stops all replies, queries and snapshots for good. Call before the
+  /// executors run on their threads.
+  void start_memory_checks();
+  [[nodiscard]] CorruptionAlarm& corruption() { return corruption_; }
+  /// These two call the Scrubber of each executor. All executors must be idle.
+  [[nodiscard]] bool has_corrupt_actor(std::uint32_t type);
+  void rehash(std::uint32_t type);
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_pages() const;
   /// Returns the earliest rebuild of a hosted object that has differed, or null. Thread-safe.
@@ -212,6 +223,8 @@ class Execution {
   [[nodiscard]] std::vector<ShardDigests> shard_digests();
 
  private:
+  void stop_output();
+
   const Application& application_;
   Genesis genesis_;
   Options options_;
@@ -229,6 +242,7 @@ class Execution {
   std::unique_ptr<ActorDirectory> directory_;
   std::unique_ptr<QueryRendezvous> rendezvous_;
   SnapshotControl snapshots_;
+  CorruptionAlarm corruption_{[this] { stop_output(); }};
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.
   std::vector<std::unique_ptr<QueryServer>> query_servers_;

@@ -2,7 +2,6 @@
 #include "runtime/executor/executor_handle.hpp"
 
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/maintenance/compactor.hpp"
 
 namespace lockstep {
 
@@ -17,11 +16,6 @@ const HistoryBreak& ExecutorHandle::last_break() const {
 }
 std::uint64_t ExecutorHandle::handlers_run() const {
   return executor_->handlers_run();
-}
-
-void ExecutorHandle::start_memory_checks(bool is_member) const {
-  executor_->scrubber().start(/*exposes_corruption=*/is_member);
-  if (!is_member) executor_->host().actors().compactor().abort_at_corruption();
 }
 
 const LargestHolders& ExecutorHandle::reply_holders() const {

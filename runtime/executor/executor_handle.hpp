@@ -35,9 +35,6 @@ class ExecutorHandle {
   [[nodiscard]] const HistoryBreak& last_break() const;
   [[nodiscard]] std::uint64_t handlers_run() const;
 
-  /// Starts the checks for corrupt memory. See Scrubber::start() and Compactor::abort_at_corruption().
-  void start_memory_checks(bool is_member) const;
-
   [[nodiscard]] const LargestHolders& reply_holders() const;
   /// Returns the memory of the stored replies in `pool`. Thread-safe.
   [[nodiscard]] std::uint64_t reply_bytes(ReplyStore::Pool pool) const;

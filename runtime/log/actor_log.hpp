@@ -29,6 +29,7 @@ class ActorLog {
   [[nodiscard]] LogSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   [[nodiscard]] RecordLogCounters counters() const { return log_->counters(); }
   [[nodiscard]] bool failed() const { return log_->failed(); }
+  [[nodiscard]] bool has_reopening_failed() const { return log_->has_reopening_failed(); }
   void reopen() { log_->reopen(); }
   /// Flushes and closes the log. All threads that run actors must have stopped.
   [[nodiscard]] Result<void> close() { return log_->close(); }

@@ -143,11 +143,14 @@ void RecordLog::run() {
   if (const int error = writer_->bind(); error != 0) return fail_with("enable io_uring for", error);
   std::uint64_t flushed = 0;
   while (!stop_.load(std::memory_order_acquire)) {
-    if (must_reopen_.load(std::memory_order_relaxed))
-      if (const auto switched = switch_file(); !switched) {
+    if (must_reopen_.load(std::memory_order_relaxed)) {
+      const auto switched = switch_file();
+      reopening_failed_.store(!switched, std::memory_order_relaxed);
+      if (!switched) {
         ::flock(file_.get(), LOCK_EX | LOCK_NB);  // switch_file() has unlocked the old file.
         log(LogLevel::error, "log", "{}; the old file stays in use", switched.error().message);
       }
+    }
     // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;

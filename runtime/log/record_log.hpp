@@ -103,6 +103,8 @@ class RecordLog {
   /// Returns the current totals. Thread-safe.
   [[nodiscard]] RecordLogCounters counters() const;
   [[nodiscard]] bool failed() const { return state_.load(std::memory_order_acquire) == State::failed; }
+  /// Returns true if the latest reopen() has failed, so that the old file is still in use.
+  [[nodiscard]] bool has_reopening_failed() const { return reopening_failed_.load(std::memory_order_relaxed); }
 
  private:
   enum class State : std::uint32_t { open, failed, closed };
@@ -138,7 +140,8 @@ class RecordLog {
   alignas(cache_line_bytes) std::atomic<std::uint32_t> asleep_{0};
   std::atomic<std::uint64_t> flush_wanted_{0};
   std::atomic<bool> stop_{false};
-  std::atomic<bool> must_reopen_{false};  // Relaxed: the flag publishes no data.
+  std::atomic<bool> must_reopen_{false};       // Relaxed: the flag publishes no data.
+  std::atomic<bool> reopening_failed_{false};  // Likewise.
 
   std::mutex mutex_;  // Guards flushed_, error_ and closed_.
   std::condition_variable changed_;

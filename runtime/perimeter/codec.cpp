@@ -96,11 +96,11 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::wrong_cluster:
       return "this node is not in the cluster that the client first reached; after a restore, create a new client";
     case wire::WireError::behind:
-      return "this member is not keeping up with the cluster; use another member";
+      return row_of(Condition::behind).client_error;
     case wire::WireError::stopping:
-      return "the node is shutting down";
+      return row_of(Condition::stopping).client_error;
     case wire::WireError::halted:
-      return "the node has halted because the next message in its journal crashes it; operator action is required";
+      return row_of(Condition::halted).client_error;
     case wire::WireError::window:
       return "too many unacknowledged requests: the limit is reply_window; acknowledge earlier replies first";
     case wire::WireError::stale:

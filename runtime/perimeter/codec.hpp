@@ -18,6 +18,7 @@
 #include "lockstep/trap.hpp"
 #include "lockstep/wire.hpp"
 #include "runtime/core/agent.hpp"
+#include "runtime/core/conditions.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/largest_holders.hpp"
 #include "runtime/perimeter/connection.hpp"
@@ -55,8 +56,12 @@ struct Consumed {
   }
 };
 
-inline constexpr std::string_view disk_full_text = "the node's disk is full, and an operator must free space";
-inline constexpr std::string_view memory_full_text = "a node's memory is full, and an operator must raise its limit";
+[[nodiscard]] inline std::string_view disk_full_text() {
+  return row_of(Condition::disk_full).client_error;
+}
+[[nodiscard]] inline std::string_view memory_full_text() {
+  return row_of(Condition::memory_full).client_error;
+}
 
 struct CodecLimits {
   std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.

@@ -75,7 +75,8 @@ void Forwarder::follow_leader() {
   // Relaxed, because both are only hints. The leader decides whether it accepts a request.
   const std::uint64_t leader = options_.leadership->leader.load(std::memory_order_relaxed);
   const bool is_sequencing = options_.leadership->sequencing.load(std::memory_order_relaxed);
-  if (leader == leader_ && is_sequencing == is_sequencing_) return;
+  const bool has_route = route_ != Route::unknown || unknown_since_ns_;
+  if (has_route && leader == leader_ && is_sequencing == is_sequencing_) return;
 
   leader_ = leader;
   is_sequencing_ = is_sequencing;
@@ -85,25 +86,34 @@ void Forwarder::follow_leader() {
 }
 
 void Forwarder::find_route() {
-  const Route before = std::exchange(route_, is_sequencing_ ? Route::here : Route::unknown);
-  if (is_sequencing_ || leader_ == 0 || leader_ == options_.self) return;
+  const Route before = std::exchange(route_, choose_route());
+  if (route_ == Route::to_leader && before != Route::to_leader) has_new_leader_ = true;
+
+  if (route_ != Route::unknown) {
+    unknown_since_ns_.reset();
+  } else if (!unknown_since_ns_) {
+    unknown_since_ns_ = now_.steady_ns;
+  }
+}
+
+/// Also takes the address of a leader to which this member forwards.
+Forwarder::Route Forwarder::choose_route() {
+  if (is_sequencing_) return Route::here;
+  if (leader_ == 0 || leader_ == options_.self) return Route::unknown;
 
   const MemberDirectory& members = options_.leadership->members;
   const MemberAddresses leader = members.find(leader_);
   const Result<io::Endpoint> address = parse_endpoint(leader.native);
-  if (!address) return;
-  if (!members.find(options_.self).forwards_to(leader)) {
-    route_ = Route::here;
-    return;
-  }
+  if (!address) return Route::unknown;
+  if (!members.find(options_.self).forwards_to(leader)) return Route::here;
 
-  route_ = Route::to_leader;
-  has_new_leader_ = has_new_leader_ || before != Route::to_leader;
   leader_key_ = *leader.forwarding_key;
   leader_port_ = address->port;
-  if (leader_host_ && leader_host_->host() == address->host) return;
-  leader_host_.emplace(address->host);
-  leader_host_->refresh();
+  if (!leader_host_ || leader_host_->host() != address->host) {
+    leader_host_.emplace(address->host);
+    leader_host_->refresh();
+  }
+  return Route::to_leader;
 }
 
 // Events.
@@ -247,9 +257,11 @@ void Forwarder::dispatch(LinkRef link) {
   if (!link->client.is_open()) return;
   if (route_ == Route::here) return serve_here(link);
 
+  // Without a leader, this member can explain that, and can serve stale reads.
+  if (unknown_since_ns_ && now_.steady_ns >= std::min(link->wait_until_ns, *unknown_since_ns_ + options_.max_wait_ns))
+    return serve_here(link);
+
   if (now_.steady_ns >= link->wait_until_ns) {
-    // Without a leader, this member can explain that, and can serve stale reads.
-    if (route_ == Route::unknown) return serve_here(link);
     if (!link->origin)
       warn(fmt::format("cannot forward clients to node {} at {}:{}; check that this member can reach that port",
                        leader_, leader_host_->host(), leader_port_));

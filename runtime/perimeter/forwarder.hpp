@@ -10,7 +10,8 @@
 /// limits, sessions and idempotency keys as for a direct connection.
 ///
 /// * The bytes of one connection reach at most one member, so forwarding never repeats a request.
-/// * A connection waits while no leader accepts it. After Options::max_wait_ns, this member serves it.
+/// * A connection waits while no leader accepts it. Once there has been none for Options::max_wait_ns, this member
+///   serves it, and tells the client why.
 /// * A forwarded connection closes soon after another member becomes the leader. Its client then connects again.
 /// * No connection is forwarded twice.
 /// * At its limit of connections, a follower disconnects the address that has the most.
@@ -139,6 +140,7 @@ class Forwarder final : public io::Network {
 
   void follow_leader();
   void find_route();
+  [[nodiscard]] Route choose_route();
   void take(const io::NetworkEvent& event);
   void accept(const io::NetworkEvent& event);
   [[nodiscard]] bool make_room_for(const std::string& source);
@@ -171,6 +173,7 @@ class Forwarder final : public io::Network {
   std::uint64_t leader_ = 0;
   bool is_sequencing_ = false;
   Route route_ = Route::unknown;
+  std::optional<std::int64_t> unknown_since_ns_;  ///< Set while the route is unknown.
   HashSecret leader_key_ = {};
   std::uint16_t leader_port_ = 0;
   std::optional<HostResolver> leader_host_;

@@ -79,7 +79,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!admits(handler->access, message.principal, message.key)) return Admission::forbidden;
 
-  if (destinations_.halted) return Admission::halted;
+  if (destinations_.halted) return halted_admission();
   if (!may_sequence()) return Admission::not_leader;
   if (shortage_ != Admission::accepted) return shortage_;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
@@ -167,7 +167,7 @@ Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns
 
 Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, const Address& actor,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns) {
-  if (destinations_.halted) return Admission::halted;
+  if (destinations_.halted) return halted_admission();
   if (!may_sequence()) return Admission::not_leader;
   if (shortage_ == Admission::disk_full) return shortage_;
 
@@ -203,7 +203,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
   const bool waits = waiting_ != nullptr && !stale;
-  if (destinations_.halted && !stale) return Admission::halted;
+  if (destinations_.halted && !stale) return halted_admission();
   if (waits && !may_sequence()) return Admission::not_leader;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (!resumed_.empty()) return Admission::no_capacity;  // This query must not overtake those.
@@ -311,16 +311,39 @@ void Intake::follow_pause() {
 }
 
 bool Intake::follow_shortage() {
-  const Admission before = std::exchange(shortage_, read_shortage());
-  return shortage_ == Admission::disk_full && before != Admission::disk_full;
+  const Admission shortage = read_shortage();
+  if (shortage == shortage_) return false;
+
+  shortage_ = shortage;
+  if (shortage == Admission::not_leader) close();
+  return shortage == Admission::disk_full;
 }
 
 Admission Intake::read_shortage() const {
-  const auto is_set = [](const std::atomic<bool>* flag) {
-    return flag != nullptr && flag->load(std::memory_order_relaxed);
-  };
-  if (is_set(destinations_.disk_full)) return Admission::disk_full;
-  return is_set(destinations_.memory_full) ? Admission::memory_full : Admission::accepted;
+  const Outage now = outage();
+  if (now.is_closed) return Admission::not_leader;
+  if (now.is_disk_full) return Admission::disk_full;
+
+  const bool is_memory_full =
+      destinations_.memory_full != nullptr && destinations_.memory_full->load(std::memory_order_relaxed);
+  return is_memory_full ? Admission::memory_full : Admission::accepted;
+}
+
+/// A standalone node steps down like a member, so that its waiting clients learn the reason and retry.
+[[gnu::noinline]] void Intake::close() {
+  if (destinations_.leadership == nullptr) constant_leadership_.step_down();
+  if (outage().cause == Condition::corrupt_memory) takes_queries_ = false;
+}
+
+/// The members halt for a moment while they agree on a skip. A client must retry through that as through an election.
+[[gnu::noinline]] Admission Intake::halted_admission() const {
+  const bool is_lasting = destinations_.leadership == nullptr || (leader() == 0 && outage().is_lasting);
+  return is_lasting ? Admission::halted : Admission::not_leader;
+}
+
+std::string_view Intake::not_leader_text() const {
+  const bool knows_other_leader = leader() != 0 && leader() != destinations_.member;
+  return knows_other_leader ? "this node is not the leader" : outage_text();
 }
 
 std::uint64_t Intake::node_version() const {

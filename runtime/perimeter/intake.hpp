@@ -15,10 +15,12 @@
 #include <list>
 #include <memory>
 #include <span>
+#include <string_view>
 #include <vector>
 
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/core/conditions.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/leadership.hpp"
 #include "runtime/core/postponed_queries.hpp"
@@ -69,6 +71,8 @@ enum class Admission {
 
 class Intake {
  public:
+  static inline const std::atomic<Outage> no_outage{};
+
   struct Destinations {
     /// Receives requests directly if the sequencer runs on this thread; otherwise null.
     Sequencer* sequencer = nullptr;
@@ -86,12 +90,10 @@ class Intake {
     std::uint64_t member = 0;  ///< This member's ID.
     /// A counter that is odd while the client I/O threads must pause for an upgrade. See Sequencer::pause_number().
     const std::atomic<std::uint64_t>* pause_number = nullptr;
-    /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
-    const std::atomic<bool>* disk_full = nullptr;
+    /// Relaxed, because it guards no data.
+    const std::atomic<Outage>* outage = &no_outage;
     /// See Leadership::memory_full. Sessions still open and close, so that their clients can query. May be null.
     const std::atomic<bool>* memory_full = nullptr;
-    /// True while this member does not keep up with the cluster. Relaxed, because it guards no data. May be null.
-    const std::atomic<bool>* is_behind = nullptr;
     const RequestBans* bans = &RequestBans::none();
   };
 
@@ -127,8 +129,8 @@ class Intake {
 
   /// Stops or resumes submitting requests when the sequencer asks, which it does for an upgrade. Call once per poll.
   void follow_pause();
-  /// Starts or stops rejecting requests for lack of disk space or memory. Returns true when the disk has become full.
-  /// Call once per poll.
+  /// Starts or stops rejecting requests because of an Outage or a full memory. Returns true when the disk has become
+  /// full. Call once per poll, before follow_leadership().
   [[nodiscard]] bool follow_shortage();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
@@ -144,10 +146,13 @@ class Intake {
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   /// Returns true while an upgrade delays all requests.
   [[nodiscard]] bool is_paused() const { return pause_number_ % 2 != 0; }
-  [[nodiscard]] bool is_halted() const { return destinations_.halted; }
-  [[nodiscard]] bool is_behind() const {
-    return destinations_.is_behind != nullptr && destinations_.is_behind->load(std::memory_order_relaxed);
-  }
+  /// Returns true if clients get Admission::halted. A member that has a leader refers them to it instead.
+  [[nodiscard]] bool is_halted() const { return destinations_.halted && halted_admission() == Admission::halted; }
+  [[nodiscard]] bool is_behind() const { return outage().is_behind; }
+  /// Returns why nobody serves, as far as this node knows.
+  [[nodiscard]] std::string_view outage_text() const { return row_of(outage().cause).client_error; }
+  /// Returns the text of a WireError::not_leader, which is outage_text() unless another leader is known.
+  [[nodiscard]] std::string_view not_leader_text() const;
   /// Returns true on a standalone node or on a leader that is ready for requests.
   [[nodiscard]] bool may_sequence() const { return leadership_.sequencing.load(std::memory_order_relaxed); }
   /// Returns the leader's id, or 0 if unknown.
@@ -157,7 +162,7 @@ class Intake {
   [[nodiscard]] std::vector<MemberAddresses> members() const {
     return leadership_.members.for_clients_of(destinations_.member);
   }
-  [[nodiscard]] bool takes_queries() const { return !destinations_.queries.empty(); }
+  [[nodiscard]] bool takes_queries() const { return takes_queries_; }
 
  private:
   struct alignas(16) Unit {
@@ -171,7 +176,10 @@ class Intake {
   [[nodiscard]] Admission submit_to_renamed(const InboundMessage& message, std::int64_t arrival_ns);
   [[nodiscard]] Admission query_renamed(const InboundMessage& message, std::int64_t arrival_ns, bool stale);
   int forward_resumed();
+  [[nodiscard]] Outage outage() const { return destinations_.outage->load(std::memory_order_relaxed); }
+  [[nodiscard]] Admission halted_admission() const;
   [[nodiscard]] Admission read_shortage() const;
+  void close();
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> key, std::span<const std::byte> payload,
                                          const Handler& handler);
@@ -186,9 +194,10 @@ class Intake {
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
   std::uint64_t step_downs_ = 0;
-  Admission shortage_ = Admission::accepted;  ///< Or else disk_full or memory_full.
-  std::unique_ptr<Unit[]> scratch_;           ///< Aligned buffer for verifying queries.
-  std::unique_ptr<ByteRing> waiting_;         ///< Queries awaiting a ReadIndex round. Used only by this thread.
+  Admission shortage_ = Admission::accepted;  ///< Or else not_leader, disk_full or memory_full.
+  bool takes_queries_ = !destinations_.queries.empty();
+  std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
+  std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
   std::list<ResumedQueries> resumed_;
 };
 

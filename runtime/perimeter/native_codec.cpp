@@ -286,7 +286,7 @@ Consumed::Then NativeCodec::handle_unadmitted(Connection& connection, std::uint6
   if (admission == Admission::disk_full) return report_full_disk(connection);
   // An error for this request alone would say that it has not run, but an earlier attempt may have.
   if (admission == Admission::memory_full)
-    return close_with_error(connection, 0, WireError::overload, 0, memory_full_text);
+    return close_with_error(connection, 0, WireError::overload, 0, memory_full_text());
   return reject(connection, request, rejection(admission));
 }
 
@@ -440,8 +440,9 @@ bool NativeCodec::may_have_run(const InboundMessage& message, Admission admissio
 
 /// Unlike handle_unadmitted(), always names the request. The client then knows that this attempt has not run.
 Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::uint64_t request, Admission admission) {
-  if (admission == Admission::disk_full) return reject(connection, request, WireError::overload, 0, disk_full_text);
-  if (admission == Admission::memory_full) return reject(connection, request, WireError::overload, 0, memory_full_text);
+  if (admission == Admission::disk_full) return reject(connection, request, WireError::overload, 0, disk_full_text());
+  if (admission == Admission::memory_full)
+    return reject(connection, request, WireError::overload, 0, memory_full_text());
   if (admission != Admission::not_leader) return handle_unadmitted(connection, request, admission);
 
   send_members(connection);
@@ -831,7 +832,7 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
 
 /// Tells the client to reconnect and retry later.
 Consumed::Then NativeCodec::report_full_disk(Connection& connection) {
-  return close_with_error(connection, 0, WireError::overload, 0, disk_full_text);
+  return close_with_error(connection, 0, WireError::overload, 0, disk_full_text());
 }
 
 /// Sends a not_leader error with the leader's id.
@@ -858,6 +859,7 @@ Consumed::Then NativeCodec::close_with_error(Connection& connection, std::uint64
 [[gnu::noinline]] void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error,
                                                 std::uint32_t detail, std::string_view text, std::uint64_t seq) {
   const wire::ErrorBody body{error, detail};
+  if (error == WireError::not_leader) text = intake_.not_leader_text();
   if (uses_json(connection)) return append_error(connection, request, body, json_->print_error(body, text), seq);
   append_error(connection, request, body, text.empty() ? rejection_text(error) : text, seq);
 }

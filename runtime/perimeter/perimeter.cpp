@@ -632,9 +632,9 @@ inline void Perimeter::count_replies(Connection& connection, Codec::Answered ans
 
 inline void Perimeter::follow_node() {
   handover_.follow_election(intake_.may_sequence(), now_.steady_ns);
+  if (intake_.follow_shortage()) interrupt_all(Interruption::disk_full);
   if (intake_.follow_leadership()) interrupt_all(Interruption::leadership_lost);
   intake_.follow_pause();
-  if (intake_.follow_shortage()) interrupt_all(Interruption::disk_full);
   if (authenticator_.follow_credentials()) interrupt_all(Interruption::credential_revoked);
   if (handover_.has_inherited()) adopt_inherited();
 }

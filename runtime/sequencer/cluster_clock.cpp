@@ -112,6 +112,7 @@ void ClusterClock::update_alarm() {
   const bool had_alarm = status().alarm;
   const std::int64_t ahead_ns = distance_ns(wall_offset());
   ahead_ns_.store(ahead_ns, std::memory_order_relaxed);
+  is_measured_.store(true, std::memory_order_release);  // Pairs with the load in status().
   if (status().alarm == had_alarm) return;
   if (had_alarm) return log(LogLevel::info, "clock", "this node's clock agrees with cluster time again");
   alarms_total_.fetch_add(1, std::memory_order_relaxed);
@@ -126,8 +127,10 @@ void ClusterClock::update_alarm() {
 ClockStatus ClusterClock::status() const {
   const bool is_accepting =
       is_accepting_.load(std::memory_order_acquire);  // Pairs with the release store that clears the flag in steer().
+  const bool is_measured = is_measured_.load(std::memory_order_acquire);  // Pairs with the store in update_alarm().
   const std::int64_t ahead_ns = ahead_ns_.load(std::memory_order_relaxed);
-  return {ahead_ns, std::abs(ahead_ns) > tolerance_ns, alarms_total_.load(std::memory_order_relaxed), is_accepting};
+  return {ahead_ns, std::abs(ahead_ns) > tolerance_ns, alarms_total_.load(std::memory_order_relaxed), is_accepting,
+          is_measured};
 }
 
 }  // namespace lockstep

@@ -40,6 +40,7 @@ struct ClockStatus {
   bool alarm = false;         ///< `ahead_ns` exceeds tolerance_ns in either direction.
   std::uint64_t alarms_total = 0;
   bool is_accepting = false;  ///< An operator has approved a clock jump, which has not been applied yet.
+  bool is_measured = false;   ///< Cluster time has been known, so `ahead_ns` has a meaning.
 };
 
 class ClusterClock final : public Clock {
@@ -111,6 +112,7 @@ class ClusterClock final : public Clock {
   std::atomic<bool> is_accepting_ = false;
   std::atomic<std::int64_t> ahead_ns_ = 0;
   std::atomic<std::uint64_t> alarms_total_ = 0;
+  std::atomic<bool> is_measured_ = false;
 };
 
 }  // namespace lockstep

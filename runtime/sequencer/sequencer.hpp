@@ -67,9 +67,10 @@ class Sequencer final : public Agent {
     HashSecret hash_secret = test_hash_secret;  ///< See Genesis::hash_secret.
     /// A checkpoint record follows this long after the first unhashed batch. With 0, none follows it.
     std::int64_t idle_checkpoint_ns = 0;
-    bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
-    std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
-    bool saves_at_stop = false;                ///< The last checkpoint saves all hosted objects.
+    bool starts_at_checkpoint = false;               ///< The journal's last batch is a checkpoint.
+    std::int64_t max_key_wait_ns = INT64_MAX;        ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
+    bool saves_at_stop = false;                      ///< The last checkpoint saves all hosted objects.
+    std::vector<std::uint32_t> rehashed_types = {};  ///< See saving_checkpoint().
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the

@@ -68,12 +68,12 @@ void CheckpointAgent::save() {
   unsaved_.clear();
   lock.unlock();
   for (const HashEntry& entry : entries) {
-    if (log_failed_) return;
+    if (log_failed()) return;
     const auto written = log_.append(entry);
     if (written) continue;
     // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
     // would look like a checkpoint that was never taken.
-    log_failed_ = true;
+    log_failed_.store(true, std::memory_order_relaxed);
     log(LogLevel::error, "node",
         "cannot write the hash log; it is disabled until a restart rebuilds the missing entries: {}",
         written.error().message);

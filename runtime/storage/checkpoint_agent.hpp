@@ -4,6 +4,7 @@
 /// Appends the periodic state hashes (checkpoints) to the hash log file and keeps the latest ones for comparison
 /// between nodes. Single-threaded, except that recent(), find() and save() are thread-safe.
 
+#include <atomic>
 #include <deque>
 #include <functional>
 #include <mutex>
@@ -57,7 +58,7 @@ class CheckpointAgent final : public Agent {
   void remember(const Checkpoint& checkpoint);
 
   /// Returns true after a failed append. Nothing may then be appended to the hash log. Do not call during save().
-  [[nodiscard]] bool log_failed() const { return log_failed_; }
+  [[nodiscard]] bool log_failed() const { return log_failed_.load(std::memory_order_relaxed); }
 
   [[nodiscard]] std::vector<Checkpoint> recent() const;
   /// Returns the checkpoint after `batch`, if it is in recent().
@@ -73,9 +74,9 @@ class CheckpointAgent final : public Agent {
   const ServedBatches* served_ = nullptr;
   Listener listener_;
   bool defers_writes_ = false;
-  std::mutex log_mutex_;  // Guards log_ and log_failed_.
-  bool log_failed_ = false;
-  mutable std::mutex mutex_;  // Guards the fields below.
+  std::mutex log_mutex_;                 // Guards log_.
+  std::atomic<bool> log_failed_{false};  // Relaxed: it publishes no data.
+  mutable std::mutex mutex_;             // Guards the fields below.
   std::deque<Checkpoint> recent_;
   std::vector<HashEntry> unsaved_;
 };

@@ -72,6 +72,9 @@ int SnapshotAgent::do_work(const Now& now) {
 
 Result<int> SnapshotAgent::work(const Now& now) {
   if (is_resting(now.steady_ns)) return 0;
+  const bool has_file_to_write = stage_ != Stage::storing && stage_ != Stage::draining;
+  if (has_file_to_write && control_.is_forbidden.load(std::memory_order_relaxed)) return refuse();
+
   switch (stage_) {
     case Stage::idle:
       if (options_.saved && options_.saved->checkpoint.batch <= control_.agreed_index.load(std::memory_order_relaxed))
@@ -160,6 +163,15 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   return schedule_.is_replay_too_long() && now_ns - requested_at_ns_ >= rest_ns;
 }
 
+Result<int> SnapshotAgent::refuse() {
+  const std::string reason = "the node's memory is corrupt, or its data directory is gone; run `lockstep recover`";
+  if (stage_ != Stage::idle) return fail(ErrorCode::incomplete, reason);
+
+  const std::uint64_t requested = requested_.load(std::memory_order_relaxed);
+  if (std::exchange(covered_requests_, requested) != requested) finish(reason);
+  return 0;
+}
+
 int SnapshotAgent::adopt_saved(const Now& now) {
   index_ = options_.saved->checkpoint.batch;
   catch_up_index_ = 0;
@@ -173,8 +185,8 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
   const std::lock_guard lock(mutex_);
   saves_objects_ = control_.needs_saved.load(std::memory_order_relaxed) || saving_request_ > covered_requests_;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
-  control_.follows_save.store(saves_objects_ && execution_.application().has_hosted_objects(),
-                              std::memory_order_relaxed);
+  const bool follows_save = options_.needs_rehash || (saves_objects_ && execution_.application().has_hosted_objects());
+  control_.follows_save.store(follows_save, std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
   step_bytes_ = 0;

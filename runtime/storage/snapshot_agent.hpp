@@ -44,7 +44,7 @@ struct SnapshotMetrics {
   Counter bytes_total;       ///< Bytes written to snapshot files.
   Counter last_index;        ///< Batch index of the newest snapshot.
   Counter last_duration_ns;  ///< Duration of the last snapshot, from request to completion.
-  Counter available_bytes;   ///< Free space on the disk.
+  Counter available_bytes;   ///< Free space on the disk, or UINT64_MAX if it is unknown.
 };
 
 /// Describes a complete snapshot file.
@@ -71,6 +71,7 @@ class SnapshotAgent final : public Agent {
     std::uint64_t replayed_ns = 0;           ///< The time that this took.
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
     std::uint64_t segment_bytes = 0;         ///< Size of a journal segment.
+    bool needs_rehash = false;               ///< Only the state after a saving_checkpoint() matches its hashes.
   };
 
   /// Creates the agent that writes snapshots of the actors in `execution`, which must have snapshots enabled. All
@@ -107,6 +108,7 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] bool has_room_for_previous() const;
   [[nodiscard]] bool is_due(std::int64_t now_ns) const;
   [[nodiscard]] HistoryLimits history_limits() const;
+  [[nodiscard]] Result<int> refuse();
   int adopt_saved(const Now& now);
   int begin(std::int64_t now_ns);
   void cover_later_requests();

@@ -8,9 +8,11 @@
 #include <strings.h>
 #include <sys/random.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
+#include <cstdlib>
 #include <filesystem>
 #include <utility>
 
@@ -51,6 +53,12 @@ Result<std::string> read_untrusted_line(const std::string& path) {
   if (!S_ISREG(about.st_mode) || ::read(file.get(), text, sizeof text - 1) < 0) return "";
   const std::string_view content = text;
   return std::string(content.substr(0, content.find_first_of("\r\n")));
+}
+
+/// Returns true if the file at `path` is missing, or has another token.
+bool is_file_lost(const std::string& path, const std::string& token) {
+  const Result<std::string> stored = read_untrusted_line(path);
+  return stored ? *stored != token : ::access(path.c_str(), F_OK) != 0;
 }
 
 bool is_address_or_localhost(const std::string& host_header) {
@@ -140,8 +148,13 @@ std::optional<HttpResponse> reject_web_page(const HttpRequest& request, bool che
 }
 
 AdminAccess::AdminAccess(const std::string& directory, int listener)
-    : local_token_path_(std::filesystem::absolute(directory) / local_token_name), listener_(listener) {
+    : listener_(listener), local_token_path_(std::filesystem::absolute(directory) / local_token_name) {
   write_local_token();
+}
+
+AdminAccess::~AdminAccess() {
+  std::error_code ignored;
+  if (!temporary_directory_.empty()) std::filesystem::remove_all(temporary_directory_, ignored);
 }
 
 /// Creates the admin token for local clients and stores it in a file. A failure is only logged, because a node must
@@ -150,6 +163,21 @@ void AdminAccess::write_local_token() {
   const auto token = create_local_token(local_token_path_, listener_);
   if (!token) log(LogLevel::warning, "admin", "cannot store the local admin token: {}", token.error().message);
   local_token_ = token.value_or("");
+}
+
+/// An operator needs the token to save the state of a node whose data directory is gone.
+void AdminAccess::move_local_token() {
+  std::error_code ignored;
+  if (!temporary_directory_.empty()) std::filesystem::remove_all(temporary_directory_, ignored);
+
+  std::string directory = std::filesystem::temp_directory_path(ignored) / "lockstep-XXXXXX";
+  if (::mkdtemp(directory.data()) == nullptr)
+    return log(LogLevel::warning, "admin", "cannot store the local admin token: {}",
+               system_error("create", directory, errno).message);
+
+  temporary_directory_ = directory;
+  local_token_path_ = std::filesystem::absolute(directory, ignored) / local_token_name;
+  write_local_token();
 }
 
 void AdminAccess::set_operator_token(std::string token) {
@@ -180,7 +208,11 @@ std::optional<HttpResponse> AdminAccess::reject(const HttpRequest& request) {
   const std::string advice = "send the header 'Authorization: Bearer TOKEN' with the admin token";
   if (request.is_encrypted) return HttpResponse{401, advice + "\n"};
   const std::lock_guard lock(mutex_);
-  if (local_token_.empty()) write_local_token();
+  if (local_token_.empty()) {
+    write_local_token();
+  } else if (is_file_lost(local_token_path_, local_token_)) {
+    move_local_token();
+  }
   return HttpResponse{401, fmt::format("{}, which is in this file:\n{}\n", advice, local_token_path_)};
 }
 

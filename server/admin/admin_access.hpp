@@ -58,6 +58,7 @@ class AdminAccess {
   /// Generates the token with which clients on this host access the server on socket `listener`, and stores it in a
   /// file in `directory`.
   AdminAccess(const std::string& directory, int listener);
+  ~AdminAccess();
 
   void set_operator_token(std::string token);
   /// Sets a token that is valid only for is_backup_path() and /status.
@@ -69,10 +70,12 @@ class AdminAccess {
 
  private:
   void write_local_token();
+  void move_local_token();
 
-  const std::string local_token_path_;
   const int listener_;
-  std::mutex mutex_;  // Guards the tokens.
+  std::mutex mutex_;  // Guards the fields below.
+  std::string local_token_path_;
+  std::string temporary_directory_;  // Holds the local token if its file in the data directory has disappeared.
   std::string local_token_;
   std::string operator_token_;
   std::string backup_token_;

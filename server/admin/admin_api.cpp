@@ -463,7 +463,7 @@ NodeStatus::Holders largest_holders(const NodeView& node) {
 std::string status_page(const NodeView& node, bool has_token) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
-  const Health health = node.health.health();
+  const Symptoms symptoms = node.health.symptoms();
   NodeStatus status{.data = config.data,
                     .replica = node.state.identity().node_id(),
                     .incarnation = node.state.identity().incarnation,
@@ -481,17 +481,15 @@ std::string status_page(const NodeView& node, bool has_token) {
                     .resp = node.endpoints[ClientPort::resp].port == 0 ? "" : node.endpoints[ClientPort::resp].text(),
                     .batch_sealed = node.log.sealed_index(),
                     .batch_executed = node.executed_batch(),
-                    .live = health.is_live(),
-                    .ready = health.is_ready(),
+                    .conditions = symptoms,
                     .stalled = node.health.is_stalled(),
-                    .failed = node.log.failed(),
+                    .failed = symptoms.has(Condition::failed),
                     .disk_full = node.log.lacks_space(),
                     .memory_full = node.state.memory().is_full(),
                     .journal_corrupt = node.log.replicator().is_journal_corrupt(),
                     .clock = {clock.alarm, clock.ahead_ns / 1'000'000},
                     .cluster = cluster_status(node),
                     .upgrade = upgrade_status(node.upgrades, node.state)};
-  if (!status.ready) status.not_ready = health.not_ready;
   if (status.failed) status.failure = node.log.failure().message;
   if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
   if (const HistoryBreak last = node.state.execution().snapshots()->last_break(); last.exists())
@@ -525,6 +523,10 @@ std::string hash_page(const NodeView& node) {
 std::string snapshot_page(const NodeView& node, bool saves_objects, bool request) {
   SnapshotAgent* const snapshots = node.state.snapshots();
   nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", node.env.config.data}};
+  if (node.log.directory().are_files_gone()) {
+    page["failure"] = "cannot take a snapshot in the data directory, which is gone; name another directory with --to";
+    return json_text(page);
+  }
   if (snapshots == nullptr) {
     page["failure"] = node.state.fence()
                           ? "cannot take a snapshot: the member is fenced, because its state has diverged"
@@ -552,7 +554,7 @@ std::uint64_t NodeView::executed_batch() const {
 }
 
 bool NodeView::is_status_stale() const {
-  return log.replicator().health().is_stale(env.clock.steady_ns());
+  return !log.replicator().has_withdrawn() && log.replicator().health().is_stale(env.clock.steady_ns());
 }
 
 std::string NodeView::not_leader_text() const {
@@ -568,6 +570,11 @@ std::string NodeView::not_leader_text() const {
 consensus::Status NodeView::member_status() const {
   consensus::Status raft = log.replicator().status();
   if (state.is_log_only()) raft.applied_index = executed_batch();
+  if (log.replicator().has_withdrawn()) {
+    raft.role = consensus::Role::follower;
+    raft.leader = 0;
+    raft.applied_index = executed_batch();
+  }
   return raft;
 }
 
@@ -582,6 +589,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                 if (verb == "unfence") return handle_unfence_request(node, parameters);
                 if (verb == "block" || verb == "unblock") return handle_block_request(node, verb, parameters);
                 if (verb == "compact") return handle_compact_request(node, parameters);
+                if (verb == "save") return node.rescue.handle_request(parameters);
                 if (verb == "blocked") return blocked_page(node);
                 if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
@@ -591,7 +599,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
               [data = node.env.config.data](std::uint64_t after, std::uint64_t last) {
                 return encode_actor_hashes(read_actor_hashes(data, {after, last}));
               },
-          .health = [node] { return node.health.health(); },
+          .health = [node] { return node.health.symptoms(); },
           .accept_clock =
               [node, &member] {
                 return handle_clock_accept(node.log.clock(),

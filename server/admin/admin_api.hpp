@@ -14,6 +14,7 @@
 ///     POST /cluster/unfence?step=STEP (unfence_api.hpp)
 ///     POST /cluster/block?principal=N (block_api.hpp)
 ///     POST /cluster/compact?actor=TYPE/KEY (compact_api.hpp)
+///     POST /cluster/save?to=DIRECTORY (state_rescue.hpp)
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 
@@ -28,6 +29,7 @@
 #include "server/admin/admin_server.hpp"
 #include "server/admin/dispute_replay.hpp"
 #include "server/admin/health_monitor.hpp"
+#include "server/admin/state_rescue.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/state_machine.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
@@ -43,6 +45,7 @@ struct NodeView {
   UpgradeAgent& upgrades;
   BackupSource& backup;
   DisputeReplay& dispute_replay;
+  StateRescue& rescue;
   std::span<const std::unique_ptr<Perimeter>> perimeters;
   const ClientEndpoints& endpoints;
 

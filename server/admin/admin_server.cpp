@@ -87,10 +87,11 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
 HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& request) {
   if (!is_monitoring_path(request.path) || (request.method != "GET" && request.method != "HEAD")) return {404};
   if (request.path == "/metrics") return {200, handlers.metrics(), "text/plain; version=0.0.4"};
-  const Health health = handlers.health();
-  const std::string& problem = request.path == "/livez" ? health.not_live : health.not_ready;
-  const bool passes = problem.empty() || (request.path == "/quorumz" && health.only_stores_log);
-  return passes ? HttpResponse{200, "ok\n"} : HttpResponse{503, problem + "\n"};
+
+  const Check check = request.path == "/livez" ? live_check : request.path == "/readyz" ? ready_check : quorum_check;
+  const Symptoms symptoms = handlers.health();
+  const Symptom* const failing = symptoms.first_failing(check);
+  return failing == nullptr ? HttpResponse{200, "ok\n"} : HttpResponse{503, failing->detail + "\n"};
 }
 
 Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers,

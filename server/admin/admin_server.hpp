@@ -15,23 +15,13 @@
 #include <string>
 
 #include "base/error.hpp"
+#include "runtime/core/conditions.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {
-
-/// The result of a node's health check, for /livez, /readyz and service managers.
-struct Health {
-  std::string not_live = {};   ///< Why the process needs a restart. Empty if it does not.
-  std::string not_ready = {};  ///< Why clients should use another node. Never empty if `not_live` is set.
-  bool only_stores_log =
-      false;  ///< The node is not ready only because it is fenced or halted. It votes and replicates.
-
-  [[nodiscard]] bool is_live() const { return not_live.empty(); }
-  [[nodiscard]] bool is_ready() const { return not_ready.empty(); }
-};
 
 /// Handles a membership change such as "add". An empty `verb` returns the outcome of the previous change.
 using ClusterHandler =
@@ -46,8 +36,8 @@ struct AdminHandlers {
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
   /// Serves /hash/actors?after=BATCH&last=BATCH, which returns the hashes of each actor that ran in that range.
   std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
-  std::function<Health()> health = {};                                          ///< Serves /livez and /readyz.
-  std::function<std::string()> accept_clock = {};                               ///< Serves POST /clock/accept.
+  std::function<Symptoms()> health = {};           ///< Serves /livez, /readyz and /quorumz.
+  std::function<std::string()> accept_clock = {};  ///< Serves POST /clock/accept.
   std::function<std::string(std::map<std::string, std::string>)> upgrade = {};  ///< Serves POST /upgrade.
   HttpServer::Handler backup = {};  ///< Serves GET /backup and the paths below it.
   std::function<std::string()> traffic = {};
@@ -57,7 +47,7 @@ struct AdminHandlers {
   std::function<std::string()> saved_snapshot = {};
 };
 
-/// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.
+/// Answers a request for /metrics or a probe. Returns status 404 for anything else.
 [[nodiscard]] HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& request);
 
 class AdminServer {

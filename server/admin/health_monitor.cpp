@@ -1,11 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/admin/health_monitor.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
+#include <cstdlib>
 #include <utility>
 
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "runtime/executor/diagnostics/actor_metrics.hpp"
+#include "runtime/executor/indexes/stuck_handlers.hpp"
 
 namespace lockstep {
 
@@ -13,28 +19,53 @@ int HealthMonitor::do_work(const Now& now) {
   constexpr std::int64_t sample_interval_ns = 250'000'000;
   if (now.steady_ns < next_sample_ns_) return 0;
   next_sample_ns_ = now.steady_ns + sample_interval_ns;
-  if (env_.config.is_simulated) state_.memory().poll(now.steady_ns);  // A real node has a thread for this.
+
+  if (env_.config.is_simulated) {  // A real node has other threads for these.
+    state_.memory().poll(now.steady_ns);
+    log_.directory().poll(now.steady_ns);
+  }
   traffic_.sample(perimeters_, now);
+
   const std::lock_guard lock(mutex_);
   sample();
-  watch_full_disk();
+  publish_outage();
   watch_full_memory();
-  if (env_.is_member()) watch_lag();
+  replace_missing_snapshot();
+  watch_stall();
+  return 0;
+}
+
+void HealthMonitor::sample() {
+  now_ns_ = env_.clock.steady_ns();
+  const auto now_ms = static_cast<std::uint64_t>(now_ns_ / 1'000'000);
+  BatchPool& pool = state_.execution().pool();
+  const std::uint64_t durable = pool.durable().read();
+  const std::uint64_t executed = pool.executed_by_all();
+  const ExecutorActivity activity = state_.activity();
+
+  const bool can_write = !log_.lacks_space() && !log_.directory().are_files_gone();
+  disk_.update(now_ms, durable < pool.sealed() && can_write, durable);
+  // Corrupt memory can halt an executor in the middle of a batch.
+  const bool can_execute = !state_.execution().corruption().is_raised();
+  batches_.update(now_ms, executed < pool.committed().read() && can_execute, executed + activity.messages);
+  handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
+}
+
+void HealthMonitor::watch_stall() {
   const std::string stall = find_stall();
-  const bool is_stalled = !stall.empty();
-  if (is_stalled == was_stalled_) return 0;
-  was_stalled_ = is_stalled;
+  if (std::exchange(was_stalled_, !stall.empty()) == !stall.empty()) return;
+
   if (was_stalled_)
     log(LogLevel::warning, "node", "this node is not making progress: {}", stall);
   else
     log(LogLevel::info, "node", "this node is making progress again");
-  return 0;
 }
 
 /// Heartbeats keep a session and its replies while requests are rejected, so a user could keep the memory full.
 void HealthMonitor::watch_full_memory() {
   constexpr std::uint64_t min_held_bytes = 4U << 20U;
   if (!log_.member().leadership().memory_full.load(std::memory_order_relaxed) || state_.halted_before()) return;
+
   Execution& execution = state_.execution();
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const HolderRanking ranking = execution.executor(i).reply_holders().read();
@@ -49,54 +80,89 @@ void HealthMonitor::watch_full_memory() {
   }
 }
 
-void HealthMonitor::watch_full_disk() {
+/// The journal still reaches from the present state, so a new snapshot is all that a restart needs.
+void HealthMonitor::replace_missing_snapshot() {
+  const std::uint64_t missing = log_.directory().missing_snapshot();
+  if (missing == 0 || state_.is_log_only() || !state_.execution().snapshots()->require_snapshot(missing + 1)) return;
+
+  log(LogLevel::warning, "snapshot", "{}: the snapshot of batch {} was deleted; taking a new one", env_.config.data,
+      missing);
+}
+
+// What follows for the clients.
+
+void HealthMonitor::publish_outage() {
+  const Symptoms symptoms = service_symptoms();
+  const auto is_told = [](const Symptom& symptom) { return !row_of(symptom.condition).client_error.empty(); };
+  const auto told = std::ranges::find_if(symptoms, is_told);
+
+  Outage outage{.cause = told != symptoms.end() ? told->condition : Condition::no_leader,
+                .is_lasting = has_long_lacked_leader(),
+                .is_disk_full = is_journal_blocked(),
+                .is_behind = env_.is_member() && is_behind(symptoms)};
+  for (const Condition closing : {Condition::files_gone, Condition::corrupt_memory}) {
+    if (!symptoms.has(closing)) continue;
+    outage.cause = closing;
+    outage.is_closed = true;
+  }
+
+  const Outage before = outage_.exchange(outage, std::memory_order_relaxed);
+  if (outage == before) return;
+  // The other fields matter only once a client asks.
+  if (outage.is_closed != before.is_closed || outage.is_disk_full != before.is_disk_full ||
+      outage.is_behind != before.is_behind)
+    for (const auto& runner : runners_) runner->notify();
+
+  if (outage.is_disk_full && !before.is_disk_full)
+    log(LogLevel::error, "node",
+        "{}: the disk is full, so this node rejects all requests; enlarge the disk or delete unrelated files, "
+        "but no journal segments or snapshots; the node then resumes without a restart",
+        env_.config.data);
+  if (before.is_disk_full && !outage.is_disk_full) log(LogLevel::info, "node", "the disk no longer blocks requests");
+  if (outage.is_behind && !before.is_behind)
+    log(LogLevel::warning, "node", "this member ends its subscriptions until it has caught up: {}",
+        symptoms.why_failing(ready_check));
+  if (before.is_behind && !outage.is_behind) log(LogLevel::info, "node", "this member serves subscriptions again");
+}
+
+bool HealthMonitor::is_journal_blocked() {
   constexpr std::uint64_t max_wait_ms = 5000;
   BatchPool& pool = state_.execution().pool();
   const std::uint64_t durable = pool.durable().read();
-  const bool is_blocked = log_.lacks_space() && durable < pool.sealed();
-  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), is_blocked, durable);
-  const bool rejects = full_disk_.current_ms() >= max_wait_ms;
-  if (rejects_requests_.exchange(rejects, std::memory_order_relaxed) == rejects) return;
-  for (const auto& runner : runners_) runner->notify();
-  if (!rejects) return log(LogLevel::info, "node", "the disk no longer blocks requests");
-  log(LogLevel::error, "node",
-      "{}: the disk is full, so this node rejects all requests; enlarge the disk or delete unrelated files, "
-      "but no journal segments or snapshots; the node then resumes without a restart",
-      env_.config.data);
+
+  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), log_.lacks_space() && durable < pool.sealed(),
+                    durable);
+  return full_disk_.current_ms() >= max_wait_ms;
 }
 
 /// A stall or a lag has already lasted for seconds when it is reported. Any other problem counts only if it outlasts a
 /// normal election.
-void HealthMonitor::watch_lag() {
-  const std::uint64_t patience_ms = std::max<std::uint64_t>(3000, 3 * std::uint64_t{env_.config.election_ms});
+bool HealthMonitor::is_behind(const Symptoms& symptoms) {
   const cluster::MemberHealth member = log_.replicator().health();
-  std::string problem = log_.replicator().fetching() ? "the node is fetching a snapshot" : find_stall();
-  const bool is_certain = !problem.empty() || member.is_stalled || member.problem == cluster::behind_problem;
-  if (problem.empty()) problem = member.is_stale(now_ns_) ? "replication is not running" : member.problem;
-  unhealthy_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), !problem.empty(), 0);
-  const bool is_behind = !state_.is_log_only() && (is_certain || unhealthy_.current_ms() >= patience_ms);
-  if (is_behind_.exchange(is_behind, std::memory_order_relaxed) == is_behind) return;
-  for (const auto& runner : runners_) runner->notify();
-  if (!is_behind) return log(LogLevel::info, "node", "this member serves subscriptions again");
-  log(LogLevel::warning, "node", "this member ends its subscriptions until it has caught up: {}", problem);
+  const bool is_certain = symptoms.has(Condition::fetching_snapshot) || symptoms.has(Condition::files_gone) ||
+                          symptoms.has(Condition::corrupt_memory) || !find_stall().empty() || member.is_stalled ||
+                          member.problem.detail == cluster::behind_problem;
+  const bool has_problem = is_certain || member.is_stale(now_ns_) || !member.problem.detail.empty();
+
+  unhealthy_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), has_problem, 0);
+  return !state_.is_log_only() && (is_certain || unhealthy_.current_ms() >= election_patience_ms());
 }
+
+bool HealthMonitor::has_long_lacked_leader() {
+  const bool has_leader = log_.member().leadership().leader.load(std::memory_order_relaxed) != 0;
+  leaderless_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), !has_leader, 0);
+  return leaderless_.current_ms() >= election_patience_ms();
+}
+
+std::uint64_t HealthMonitor::election_patience_ms() const {
+  return std::max<std::uint64_t>(3000, 3 * std::uint64_t{env_.config.election_ms});
+}
+
+// The evidence.
 
 void HealthMonitor::note_stopping() {
   const std::lock_guard lock(mutex_);
   is_stopping_ = true;
-}
-
-Health HealthMonitor::health() {
-  const std::lock_guard lock(mutex_);
-  sample();
-  const std::string not_live = why_not_live();
-  if (!not_live.empty()) return {not_live, not_live};
-  if (is_stopping_) return {.not_ready = "the node is stopping"};
-
-  std::string problem = why_not_replicating();
-  if (!state_.fence() && !state_.halted_before()) return {.not_ready = std::move(problem)};
-  return {.not_ready = state_.fence() ? "the node is fenced" : "the node is halted",
-          .only_stores_log = problem.empty()};
 }
 
 bool HealthMonitor::is_stalled() {
@@ -105,16 +171,142 @@ bool HealthMonitor::is_stalled() {
   return !find_stall().empty();
 }
 
-void HealthMonitor::sample() {
-  now_ns_ = env_.clock.steady_ns();
-  const auto now_ms = static_cast<std::uint64_t>(now_ns_ / 1'000'000);
-  BatchPool& pool = state_.execution().pool();
-  const std::uint64_t durable = pool.durable().read();
-  const std::uint64_t executed = pool.executed_by_all();
-  const ExecutorActivity activity = state_.activity();
-  disk_.update(now_ms, durable < pool.sealed() && !log_.lacks_space(), durable);
-  batches_.update(now_ms, executed < pool.committed().read(), executed + activity.messages);
-  handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
+Symptoms HealthMonitor::symptoms() {
+  if (log_.failed()) log_.directory().check();  // The missing files may be the cause.
+
+  std::unique_lock lock(mutex_);
+  sample();
+  Symptoms symptoms = service_symptoms();
+  lock.unlock();
+
+  if (!symptoms.has(Condition::files_gone)) add_member_symptoms(symptoms);
+  add_host_symptoms(symptoms);
+  add_program_symptoms(symptoms);
+  return symptoms;
+}
+
+/// Returns the conditions that keep the node from serving. Allocates nothing on a healthy node.
+Symptoms HealthMonitor::service_symptoms() const {
+  using enum Condition;
+  Symptoms symptoms;
+  if (log_.directory().are_files_gone()) {
+    symptoms.add(files_gone, log_.directory().evidence());
+    return symptoms;
+  }
+
+  if (log_.failed()) symptoms.add(failed, log_.failure().message);
+  if (is_stopping_) symptoms.add(stopping, "the node is stopping");
+  if (!is_stopping_) add_hang(symptoms);
+  if (state_.fence()) symptoms.add(fenced, "the node is fenced");
+  if (state_.halted_before()) symptoms.add(halted, "the node is halted");
+  if (state_.execution().corruption().is_raised())
+    symptoms.add(corrupt_memory, state_.has_room_for_copy()
+                                     ? "the node's memory is corrupt"
+                                     : "the node's memory is corrupt, and its rebuild may wait for disk space");
+
+  add_replication_symptoms(symptoms);
+  return symptoms;
+}
+
+void HealthMonitor::add_hang(Symptoms& symptoms) const {
+  // Wait longer than the handler timeout, so that the watchdog can record a looping handler before the node is reported
+  // as not live.
+  const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
+  const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
+  const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
+
+  if (!may_run_handlers && batches_.current_ms() >= limit_ms)
+    symptoms.add(Condition::hung, with_running_handler("the executors are stuck"));
+  if (std::string stuck = find_stuck_thread(limit_ms); !stuck.empty()) symptoms.add(Condition::hung, std::move(stuck));
+}
+
+/// Adds only the first obstacle, because the later ones would follow from it.
+void HealthMonitor::add_replication_symptoms(Symptoms& symptoms) const {
+  using enum Condition;
+  const cluster::Replicator& replicator = log_.replicator();
+  const cluster::MemberHealth member = replicator.health();
+  if (member.is_unlisted) symptoms.add(not_a_member, "the node is not a member of the cluster");
+
+  if (log_.lacks_space()) return symptoms.add(disk_full, "the disk is full");
+  if (std::string stall = find_stall(); !stall.empty()) return symptoms.add(stalled, std::move(stall));
+  if (replicator.wants_reopening()) return symptoms.add(stopping, "the node is restarting");
+  if (log_.failed()) return;
+  if (member.is_stale(now_ns_))
+    return symptoms.add(stalled, "replication is not running, so the status is out of date");
+  if (replicator.fetching()) return symptoms.add(fetching_snapshot, "the node is fetching a snapshot");
+  if (!member.problem.detail.empty()) symptoms.add(member.problem.condition, std::string(member.problem.detail));
+}
+
+void HealthMonitor::add_member_symptoms(Symptoms& symptoms) const {
+  using enum Condition;
+  const cluster::MemberHealth member = log_.replicator().health();
+  if (member.resumed_after_index != 0)
+    symptoms.add(lost_writes,
+                 fmt::format("acknowledged writes after batch {} may be lost", member.resumed_after_index));
+  if (member.disconnected_peer != 0)
+    symptoms.add(disconnected, fmt::format("the member has no connection to node {}", member.disconnected_peer));
+  if (member.is_learner) symptoms.add(learner, "the member is a learner, so it does not vote");
+  if (log_.replicator().is_journal_corrupt())
+    symptoms.add(env_.is_member() ? repairing : corrupt_journal, "an old journal segment is corrupt");
+
+  if (const ClockStatus clock = log_.clock().status(); clock.alarm)
+    symptoms.add(wrong_clock, fmt::format("the clock is {} s {} cluster time", std::abs(clock.ahead_ns) / 1'000'000'000,
+                                          clock.ahead_ns < 0 ? "behind" : "ahead of"));
+}
+
+void HealthMonitor::add_host_symptoms(Symptoms& symptoms) const {
+  using enum Condition;
+  if (state_.memory().is_full()) symptoms.add(memory_full, "the memory is full, so the cluster rejects requests");
+  if (are_credentials_stale_()) symptoms.add(stale_credentials, "a credential or a certificate cannot be loaded");
+  if (const std::uint32_t faults = state_.memory_faults().host_faults; faults != 0)
+    symptoms.add(memory_fault, fmt::format("the state was corrupt in memory {}, but not in its replay",
+                                           faults == 1 ? "once" : fmt::format("{} times", faults)));
+  if (symptoms.has(files_gone)) return;
+
+  if (state_.checkpoints().log_failed()) symptoms.add(hash_log_failed, "the hash log cannot be written");
+  const ActorLog* const actor_log = state_.actor_log();
+  if (actor_log != nullptr && (actor_log->failed() || actor_log->has_reopening_failed()))
+    symptoms.add(log_failed, "the actor log cannot be written");
+  if (has_log_reopening_failed()) symptoms.add(log_failed, "the log file cannot be reopened");
+
+  const bool has_other_cause = symptoms.has(disk_full) || symptoms.has(corrupt_memory);
+  if (state_.snapshots() != nullptr && !state_.snapshots()->reply().failure.empty() && !has_other_cause)
+    symptoms.add(snapshot_failed, "the last snapshot has failed");
+}
+
+void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
+  using enum Condition;
+  Execution& execution = state_.execution();
+  std::uint64_t stuck_by_kind[3] = {};
+  std::uint64_t stopped_links = 0;
+  std::uint64_t failed_saves = 0;
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const HostHandle host = execution.host(i);
+    for (const auto kind : {StuckHandler::Kind::call, StuckHandler::Kind::timer, StuckHandler::Kind::upgrade})
+      stuck_by_kind[std::to_underlying(kind)] += host.stuck_handlers().count(kind);
+    stopped_links += host.stopped_links().size();
+    for (const ActorType& type : env_.application.actors())
+      failed_saves += host.metrics().of(type).failed_saves_total.value();
+  }
+
+  const auto [calls, timers, upgrades] = stuck_by_kind;
+  if (upgrades != 0) symptoms.add(stuck, "upgraded() has failed for " + pluralize(upgrades, "actor"));
+  if (calls != 0) symptoms.add(stuck, pluralize(calls, "stuck call"));
+  if (timers != 0) symptoms.add(stuck, pluralize(timers, "stuck timer"));
+  if (stopped_links != 0) symptoms.add(stopped_link, pluralize(stopped_links, "stopped link"));
+  if (failed_saves != 0) symptoms.add(save_failed, "a hosted object cannot be saved");
+  if (execution.has_suspended_query()) symptoms.add(suspended_query, "a query handler is suspended");
+  if (state_.has_replay_differed()) symptoms.add(replay_differs, "the replay at the start gave another state");
+
+  if (const std::size_t skips = state_.recent_skips().size(); skips != 0)
+    symptoms.add(skipped, pluralize(skips, "skipped crash"));
+  if (const std::size_t bans = execution.request_bans().active(log_.clock().wall_ns()).size(); bans != 0)
+    symptoms.add(banned, pluralize(bans, "ban"));
+
+  const std::vector<std::uint32_t>& untracked = state_.memory_faults().untracked_types;
+  const auto name_of = [&](std::uint32_t type) { return std::string(env_.application.actor(type)->name); };
+  if (!untracked.empty())
+    symptoms.add(untracked_write, "a handler makes untracked writes to " + join(untracked, " and ", name_of));
 }
 
 std::string HealthMonitor::find_stuck_thread(std::uint64_t limit_ms) const {
@@ -136,28 +328,6 @@ std::string HealthMonitor::find_stall() const {
   if (disk_.current_ms() >= stall_limit_ms) return "the disk has stalled";
   if (batches_.current_ms() >= stall_limit_ms) return with_running_handler("the executors have stalled");
   return find_stuck_thread(stall_limit_ms);
-}
-
-std::string HealthMonitor::why_not_live() const {
-  if (log_.failed()) return log_.failure().message;
-  if (is_stopping_) return {};
-  // Wait longer than the handler timeout, so that the watchdog can record a looping handler before the node is reported
-  // as not live.
-  const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
-  const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
-  const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
-  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return with_running_handler("the executors are stuck");
-  return find_stuck_thread(limit_ms);
-}
-
-std::string HealthMonitor::why_not_replicating() const {
-  if (log_.lacks_space()) return "the disk is full";
-  if (std::string stall = find_stall(); !stall.empty()) return stall;
-  const cluster::Replicator& replicator = log_.replicator();
-  if (replicator.wants_reopening()) return "the node is restarting";
-  const cluster::MemberHealth member = replicator.health();
-  if (member.is_stale(now_ns_)) return "replication is not running, so the status is out of date";
-  return std::string(replicator.fetching() ? "the node is fetching a snapshot" : member.problem);
 }
 
 }  // namespace lockstep

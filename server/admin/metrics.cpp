@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <string_view>
 #include <tuple>
 #include <utility>
@@ -167,10 +168,12 @@ void add_snapshot_samples(const SnapshotMetrics& metrics, std::vector<Sample>& a
   add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned after an error or for lack of disk space.",
       value(metrics.abandoned_total));
   add(counter, "lockstep_snapshot_bytes_total", "Bytes written to snapshots.", value(metrics.bytes_total));
-  add(gauge, "lockstep_disk_available_bytes", "Free space in the data directory.", value(metrics.available_bytes));
+  if (metrics.available_bytes.value() != UINT64_MAX)
+    add(gauge, "lockstep_disk_available_bytes", "Free space in the data directory.", value(metrics.available_bytes));
   add(gauge, "lockstep_snapshot_batch", "Batch index of the newest snapshot.", value(metrics.last_index));
-  add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
-      value(metrics.last_duration_ns) / 1e9);
+  if (metrics.taken_total.value() != 0)
+    add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
+        value(metrics.last_duration_ns) / 1e9);
 }
 
 void add_actor_log_samples(const ActorLog& actor_log, std::vector<Sample>& all) {
@@ -191,8 +194,9 @@ void add_clock_samples(const ClockStatus& status, std::vector<Sample>& all) {
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
     all.push_back({kind, name, help, value, {}});
   };
-  add(Sample::Kind::gauge, "lockstep_clock_offset_seconds", "This node's wall clock minus cluster time.",
-      static_cast<double>(status.ahead_ns) / 1e9);
+  if (status.is_measured)
+    add(Sample::Kind::gauge, "lockstep_clock_offset_seconds", "This node's wall clock minus cluster time.",
+        static_cast<double>(status.ahead_ns) / 1e9);
   add(Sample::Kind::gauge, "lockstep_clock_alarm",
       "1 if this node's wall clock differs from cluster time by more than 5 s.", status.alarm ? 1 : 0);
   add(Sample::Kind::counter, "lockstep_clock_alarms_total", "Times the clock alarm was raised.",
@@ -431,6 +435,22 @@ void append_histogram(std::string& out, const Sample& sample) {
 
 }  // namespace
 
+std::vector<Sample> health_samples(const Symptoms& symptoms) {
+  std::vector<Sample> all{{Sample::Kind::gauge,
+                           "lockstep_ready",
+                           "1 if the node is making progress and can serve clients.",
+                           symptoms.first_failing(ready_check) == nullptr ? 1.0 : 0.0,
+                           {}}};
+  for (const ConditionRow& row : condition_table())
+    if (row.condition != Condition::unreachable)
+      all.push_back({Sample::Kind::gauge,
+                     "lockstep_condition",
+                     "1 if the node has this condition.",
+                     symptoms.has(row.condition) ? 1.0 : 0.0,
+                     {{"name", std::string(row.name)}}});
+  return all;
+}
+
 std::vector<Sample> node_samples(const NodeView& node) {
   std::vector<Sample> all;
   const auto gauge = [&](const char* name, const char* help, auto value) {
@@ -440,7 +460,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   gauge("lockstep_batch_sealed", "Index of the last batch that was closed to further records.",
         node.log.sealed_index());
   gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", node.executed_batch());
-  gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", node.health.health().is_ready());
+  std::ranges::move(health_samples(node.health.symptoms()), std::back_inserter(all));
   const PollMeter& polls = node.health.raft_polls();
   gauge("lockstep_longest_poll_cpu_seconds", "CPU time of the Raft thread's longest poll in the last second or two.",
         static_cast<double>(polls.longest_ns()) / 1e9);
@@ -459,10 +479,13 @@ std::vector<Sample> node_samples(const NodeView& node) {
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
   const MemoryBudget memory = node.state.memory().budget();
-  gauge("lockstep_memory_used_bytes", "Memory that counts against the limit and cannot be reclaimed.",
-        memory.use.used_bytes);
-  gauge("lockstep_memory_limit_bytes", "Memory use at which the kernel would kill the node.", memory.use.limit_bytes);
-  gauge("lockstep_memory_write_limit_bytes", "Memory use at which requests are rejected.", memory.write_limit_bytes());
+  if (memory.use.used_bytes != 0) {  // Otherwise /proc or the cgroup is unreadable.
+    gauge("lockstep_memory_used_bytes", "Memory that counts against the limit and cannot be reclaimed.",
+          memory.use.used_bytes);
+    gauge("lockstep_memory_limit_bytes", "Memory use at which the kernel would kill the node.", memory.use.limit_bytes);
+    gauge("lockstep_memory_write_limit_bytes", "Memory use at which requests are rejected.",
+          memory.write_limit_bytes());
+  }
   gauge("lockstep_memory_full", "1 if this node's memory use has reached the write limit.",
         node.state.memory().is_full());
   const cluster::MemberHealth own_health = node.log.replicator().health();
@@ -500,6 +523,9 @@ std::vector<Sample> node_samples(const NodeView& node) {
   if (const SnapshotAgent* snapshots = node.state.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
   if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
   add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
+  add_rejection_samples(node.perimeters, all);
+  if (node.state.fence()) return all;  // It has loaded no state to measure.
+
   add_actor_samples(node.env.application, node.state.execution(), all);
   add_application_samples(node.env.application, node.state.execution(), all);
   add_handler_samples(node.env.application, node.state, all);
@@ -508,7 +534,6 @@ std::vector<Sample> node_samples(const NodeView& node) {
   add_executor_samples(node.state.execution(), all);
   add_stored_reply_samples(node.state, all);
   add_trap_samples(node.state.execution(), all);
-  add_rejection_samples(node.perimeters, all);
   return all;
 }
 

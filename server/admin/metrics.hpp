@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/metrics.hpp"
+#include "runtime/core/conditions.hpp"
 
 namespace lockstep {
 
@@ -14,6 +15,9 @@ struct NodeView;
 
 /// Collects the metrics of a node that serves clients.
 [[nodiscard]] std::vector<Sample> node_samples(const NodeView& node);
+
+/// Returns the metrics that follow from the conditions. A node has them also while it replays or repairs.
+[[nodiscard]] std::vector<Sample> health_samples(const Symptoms& symptoms);
 
 /// Formats samples as Prometheus text (version 0.0.4). Samples with the same name must be adjacent.
 [[nodiscard]] std::string prometheus_text(const std::vector<Sample>& samples);

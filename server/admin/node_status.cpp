@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/admin/node_status.hpp"
 
+#include <fmt/format.h>
+
+#include <algorithm>
 #include <nlohmann/json.hpp>
+#include <tuple>
 
 #include "base/json_text.hpp"
 #include "replay/core/position.hpp"
-#include "server/admin/member_state.hpp"
 
 template <class T>
 struct nlohmann::adl_serializer<std::optional<T>> {
@@ -40,11 +43,10 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Holder, principal, a
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_seq)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
-                                                ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
-                                                stalled, failed, failure, disk_full, memory_full, journal_corrupt,
-                                                clock, cluster, upgrade, fenced, last_break, halted, stuck_calls,
-                                                waiting_actors, stopped_links, replaying, skips, bans, alerts, holders,
-                                                redacted)
+                                                ipc, http, resp, batch_sealed, batch_executed, stalled, failed, failure,
+                                                disk_full, memory_full, journal_corrupt, clock, cluster, upgrade,
+                                                fenced, last_break, halted, stuck_calls, waiting_actors, stopped_links,
+                                                replaying, skips, bans, alerts, holders, redacted)
 
 namespace {
 
@@ -58,16 +60,79 @@ void erase_nulls(nlohmann::json& value) {
   }
 }
 
+Symptoms read_conditions(const nlohmann::json& listed) {
+  Symptoms symptoms;
+  for (const nlohmann::json& each : listed) {
+    const auto name = each.at("name").get<std::string>();
+    const auto detail = each.at("detail").get<std::string>();
+    if (const std::optional<Condition> condition = find_condition(name))
+      symptoms.add(*condition, detail);
+    else
+      symptoms.add(Condition::unreachable, fmt::format("{}; this version of the command does not know that", detail));
+  }
+  return symptoms;
+}
+
+/// A node of version 0.6.0 or earlier lists no conditions.
+Symptoms infer_conditions(const NodeStatus& status, const std::string& not_ready) {
+  using enum Condition;
+  const NodeStatus::Cluster& cluster = status.cluster;
+  const auto self = std::ranges::find(cluster.members, cluster.node, &NodeStatus::Member::node);
+  const bool is_listed = self != cluster.members.end();
+
+  const std::tuple<Condition, bool, std::string> evidence[] = {
+      {failed, status.failed, status.failure.value_or("")},
+      {fenced, status.fenced.has_value(), "the node is fenced"},
+      {halted, status.halted.has_value(), "the node is halted"},
+      {disk_full, status.disk_full || cluster.disk_full, "the disk is full"},
+      {memory_full, status.memory_full, "the memory is full"},
+      {stalled, status.stalled || cluster.stale, not_ready},
+      {not_a_member, !is_listed && !cluster.members.empty(), "the node is not a member of the cluster"},
+      {lost_writes, cluster.resumed_after_batch != 0, "acknowledged writes may be lost"},
+      {cluster.peers.empty() ? corrupt_journal : repairing, status.journal_corrupt, "a journal segment is corrupt"},
+      {wrong_clock, status.clock.alarm, "the clock disagrees with cluster time"},
+      {replaying, status.replaying.has_value(), not_ready},
+      {repairing, cluster.repairing.has_value(), not_ready},
+      {recovering, cluster.recovering || cluster.lost_batches, not_ready},
+      {fetching_snapshot, cluster.installing || cluster.fetching, not_ready},
+      {stopped_link, !status.stopped_links.empty(), "a link has stopped"},
+      {stuck, status.stuck_calls.has_value(), "a handler is stuck"},
+      {skipped, !status.skips.empty(), "a crash was skipped"},
+      {banned, !status.bans.empty(), "a request is banned"},
+      {learner, is_listed && self->role != "voter", "the member is a learner"},
+  };
+  Symptoms symptoms;
+  for (const auto& [condition, holds, detail] : evidence)
+    if (holds) symptoms.add(condition, detail);
+
+  if (!not_ready.empty() && symptoms.first_failing(ready_check) == nullptr)
+    symptoms.add(cluster.leader == 0 ? no_leader : behind, not_ready);
+  return symptoms;
+}
+
 }  // namespace
+
+void add_conditions(const Symptoms& symptoms, nlohmann::json& page) {
+  page["conditions"] = nlohmann::json::array();
+  for (const auto& [condition, detail] : symptoms) {
+    const ConditionRow& row = row_of(condition);
+    page["conditions"].push_back({{"name", row.name}, {"detail", detail}, {"alert", row.alert}});
+  }
+
+  page["state"] = state_name(symptoms.state());
+  if (symptoms.state() != MemberState::serving) page["reason"] = row_of(symptoms.begin()->condition).name;
+}
 
 std::string encode_status(const NodeStatus& status) {
   nlohmann::json page = status;
   erase_nulls(page);
   page["schema"] = status_schema;
 
-  const std::vector<Condition> conditions = conditions_of(status);
-  page["state"] = state_name(conditions);
-  if (!conditions.empty()) page["reason"] = reason_name(conditions.front());
+  add_conditions(status.conditions, page);
+  const Symptom* const not_ready = status.conditions.first_failing(ready_check);
+  page["live"] = status.conditions.first_failing(live_check) == nullptr;
+  page["ready"] = not_ready == nullptr;
+  if (not_ready != nullptr) page["not_ready"] = not_ready->detail;
   return json_text(page);
 }
 
@@ -76,7 +141,11 @@ Result<NodeStatus> decode_status(std::string_view text) {
   try {
     const nlohmann::json page = parse_json(text);
     if (page.at("schema") != status_schema || !page.contains("cluster")) return invalid;
-    return page.get<NodeStatus>();
+
+    auto status = page.get<NodeStatus>();
+    status.conditions = page.contains("conditions") ? read_conditions(page["conditions"])
+                                                    : infer_conditions(status, page.value("not_ready", ""));
+    return status;
   } catch (const nlohmann::json::exception&) {
     return invalid;
   }

@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <map>
+#include <nlohmann/json_fwd.hpp>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -13,6 +14,7 @@
 
 #include "base/error.hpp"
 #include "journal/format/history_break.hpp"
+#include "runtime/core/conditions.hpp"
 
 namespace lockstep {
 
@@ -148,9 +150,7 @@ struct NodeStatus {
   std::string resp = {};
   std::uint64_t batch_sealed = 0;
   std::uint64_t batch_executed = 0;
-  bool live = false;
-  bool ready = false;
-  std::optional<std::string> not_ready = {};
+  Symptoms conditions = {};
   bool stalled = false;  ///< The disk, the executors or a thread makes no progress.
   bool failed = false;
   std::optional<std::string> failure = {};
@@ -175,8 +175,11 @@ struct NodeStatus {
   bool redacted = false;
 };
 
-/// Adds the keys "state" and "reason"; see member_state.hpp.
+/// Adds the keys that follow from the conditions: "live", "ready", "not_ready", "state" and "reason".
 [[nodiscard]] std::string encode_status(const NodeStatus& status);
+
+/// Adds the keys "conditions", "state" and "reason" to a JSON object.
+void add_conditions(const Symptoms& symptoms, nlohmann::json& page);
 
 /// A missing key keeps its default. Fails with ErrorCode::incomplete if the schema or the type of a value is wrong.
 [[nodiscard]] Result<NodeStatus> decode_status(std::string_view text);

@@ -37,6 +37,14 @@ class ClientAccess;
 class NextRelease;
 struct HttpRequest;
 struct HttpResponse;
+/// What a process has learned about corruption of its state. It outlasts a reopening of the node.
+struct MemoryFaults {
+  std::uint32_t host_faults = 0;                    ///< Corruptions that a replay has not reproduced.
+  std::vector<std::uint32_t> untracked_types = {};  ///< Actor types whose corruption a replay has reproduced.
+  std::optional<std::uint32_t> suspect_type = {};   ///< That of the last corruption, until a replay has judged it.
+  std::string kept_copy = {};                       ///< The file with the corrupt state, if that was the only copy.
+};
+
 struct NodeConfig {
   std::string data;                       ///< Data directory.
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
@@ -99,8 +107,9 @@ struct NodeConfig {
   [[nodiscard]] std::uint32_t heartbeat_ms() const { return std::min(election_ms / 10, 15U); }
   /// Total memory in which the executors record their recent writes, for diagnosing a divergence; 0 disables this.
   std::uint64_t evidence_bytes = 64 << 20;
-  int admin_listener = -1;    ///< A socket that already listens on `admin`, or -1. The node does not close it.
-  bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
+  int admin_listener = -1;            ///< A socket that already listens on `admin`, or -1. The node does not close it.
+  bool is_simulated = false;          ///< The simulator polls the node, so its startup must not use other threads.
+  bool scrubs_in_simulation = false;  ///< A real node always checks its memory.
   /// A start scans the segments that it does not need only up to this total size. UINT64_MAX scans every file.
   std::uint64_t old_segment_scan_bytes = 4 << 20;
   /// Not configurable from a file; the simulator sets it, so that one run covers both paths to the sequencer.
@@ -183,6 +192,7 @@ struct NodeConfig {
   /// The hash secret for a new journal. If it is unknown, a standalone node generates one and a member obtains one from
   /// its peers. Not configurable from a file; `serve` sets it when a member reopens, and the simulator fixes it.
   HashSecret hash_secret = unknown_hash_secret;
+  MemoryFaults memory_faults;          ///< Not configurable from a file; `serve` sets it when the node reopens.
   std::set<std::string> genesis_keys;  ///< Names of the `genesis` fields that the user set explicitly.
 };
 

@@ -12,6 +12,7 @@
 
 #include "base/log.hpp"
 #include "runtime/perimeter/forwarder.hpp"
+#include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/config/client_ports.hpp"
 #include "server/startup/node_recovery.hpp"
@@ -36,24 +37,27 @@ class RecoveryReporter {
  private:
   NodeStatus status() {
     const std::lock_guard lock(mutex_);
+    const std::string activity =
+        replay_.last_seq == 0
+            ? "the node is reading its journal and its snapshot"
+            : fmt::format("the node is replaying its journal, at seq {} of {}", replay_.seq, replay_.last_seq);
     return {.data = config_.data,
-            .live = true,
-            .not_ready = replay_.last_seq == 0 ? "the node is reading its journal and its snapshot"
-                                               : fmt::format("the node is replaying its journal, at seq {} of {}",
-                                                             replay_.seq, replay_.last_seq),
+            .conditions = {Condition::replaying, activity},
             .cluster = {.node = config_.cluster_node, .name = config_.cluster_name, .role = "replaying"},
             .replaying = replay_};
   }
 
   void report() {
-    if (reports_++ % 5 == 0) log(LogLevel::info, "node", "{}", *status().not_ready);
+    if (reports_++ % 5 == 0) log(LogLevel::info, "node", "{}", status().conditions.why_failing(ready_check));
     if (admin_ != nullptr || config_.admin.empty() || config_.admin.ends_with(":0")) return;
+
+    const auto health = [this] { return status().conditions; };
     // The serving node reports any error, because it binds the same address.
-    admin_ = AdminServer::start(config_, {.metrics = [] { return std::string("lockstep_ready 0\n"); },
+    admin_ = AdminServer::start(config_, {.metrics = [health] { return prometheus_text(health_samples(health())); },
                                           .status = [this](bool) { return encode_status(status()); },
                                           .hash = {},
                                           .snapshot = {},
-                                          .health = [this] { return Health{.not_ready = *status().not_ready}; }})
+                                          .health = health})
                  .value_or(nullptr);
   }
 

@@ -68,9 +68,10 @@ class Node {
   /// if a thread does not stop, as on a frozen file system.
   [[nodiscard]] virtual Result<void> stop() = 0;
 
-  /// Returns the node's current health, without waiting for the disk or for a stuck thread. Thread-safe.
-  [[nodiscard]] virtual Health health() const = 0;
+  /// Returns the node's current conditions, without waiting for the disk or for a stuck thread. Thread-safe.
+  [[nodiscard]] virtual Symptoms health() const = 0;
   /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
+  /// A node whose files are gone neither fails nor wants reopening, because its memory may hold the only state.
   [[nodiscard]] virtual bool failed() const = 0;
   [[nodiscard]] virtual const Error& failure() const = 0;
 
@@ -83,6 +84,9 @@ class Node {
   [[nodiscard]] virtual Result<void> stop_for_reopening(std::vector<ClientSockets>& /*kept*/) { return stop(); }
   /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
   [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
+
+  /// Returns the NodeConfig::memory_faults with which to reopen the node. Call after stop().
+  [[nodiscard]] virtual MemoryFaults memory_faults() const { return environment_->config.memory_faults; }
 
   /// Returns the object that runs online upgrades, or null during journal repair.
   [[nodiscard]] virtual UpgradeAgent* upgrades() { return nullptr; }

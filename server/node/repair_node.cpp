@@ -49,8 +49,10 @@ class RepairNode final : public Node {
     return failed() ? std::unexpected(failure()) : Result<void>{};
   }
 
-  Health health() const override {
-    return failed() ? Health{failure().message, failure().message} : Health{{}, "the node is repairing its journal"};
+  Symptoms health() const override {
+    Symptoms symptoms(Condition::repairing, "the node is repairing its journal");
+    if (failed()) symptoms.add(Condition::failed, failure().message);
+    return symptoms;
   }
   bool failed() const override { return repair_.failed(); }
   const Error& failure() const override { return repair_.failure(); }
@@ -97,7 +99,7 @@ AdminHandlers RepairNode::admin_handlers() const {
   const nlohmann::json no_snapshot{{"schema", "lockstep.snapshot/1"},
                                    {"data", config_.data},
                                    {"failure", "cannot take a snapshot: the journal is being repaired"}};
-  return {.metrics = [this] { return prometheus_text(samples()); },
+  return {.metrics = [this] { return prometheus_text(health_samples(health())) + prometheus_text(samples()); },
           .status = [this](bool) { return status(); },
           .hash = [page = encode_hash_response(no_hashes)] { return page; },
           .snapshot = [page = json_text(no_snapshot)](bool) { return page; },
@@ -107,8 +109,7 @@ AdminHandlers RepairNode::admin_handlers() const {
 std::vector<Sample> RepairNode::samples() const {
   const cluster::RepairProgress progress = repair_.progress();
   const std::uint64_t missing = progress.last < progress.first ? 0 : progress.last - progress.first + 1;
-  return {{Sample::Kind::gauge, "lockstep_ready", "1 if the node is making progress and can serve clients.", 0, {}},
-          {Sample::Kind::gauge,
+  return {{Sample::Kind::gauge,
            "lockstep_repairing",
            "Journal gaps being repaired from peers. The node serves no clients during repair.",
            static_cast<double>(progress.gaps),
@@ -127,8 +128,7 @@ std::string RepairNode::status() const {
                     .incarnation = identity_.incarnation,
                     .durability = std::string(durability_name(config_.durability)),
                     .io = std::string(env_.reactor().backend()),
-                    .live = health().is_live(),
-                    .not_ready = std::string(health().not_ready),
+                    .conditions = health(),
                     .failed = failed(),
                     .cluster = {.node = config_.cluster_node,
                                 .name = config_.cluster_name,

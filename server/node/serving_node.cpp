@@ -85,12 +85,12 @@ std::vector<ClientSockets> assign_to_threads(std::vector<ClientSockets> inherite
   return assigned;
 }
 
-/// Writes two files on a separate thread: the hash log and the crash markers.
+/// Writes the hash log and the crash markers, and polls the DirectoryWatcher, on a separate thread.
 /// A stalled file system therefore does not block the node's other threads. Construct this object before those threads
 /// start, and destroy it after they have stopped.
 class FileSaver {
  public:
-  FileSaver(const NodeEnvironment& env, StateMachine& state);
+  FileSaver(const NodeEnvironment& env, StateMachine& state, DirectoryWatcher& directory);
   /// Writes everything that is still pending.
   ~FileSaver();
   FileSaver(const FileSaver&) = delete;
@@ -99,13 +99,15 @@ class FileSaver {
  private:
   void save();
 
+  Clock& clock_;
+  DirectoryWatcher& directory_;
   CheckpointAgent& checkpoints_;
   CrashMarkers& markers_;
   std::optional<PeriodicThread> thread_;
 };
 
-FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state)
-    : checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
+FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, DirectoryWatcher& directory)
+    : clock_(env.clock), directory_(directory), checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
   if (const auto detached = markers_.detach(env.disk(), env.config.data); !detached)
     log(LogLevel::warning, "node",
         "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
@@ -121,6 +123,12 @@ FileSaver::~FileSaver() {
 }
 
 void FileSaver::save() {
+  try {
+    directory_.poll(clock_.steady_ns());
+  } catch (const std::bad_alloc&) {  // See ServingNode::poll_memory().
+  }
+  if (directory_.are_files_gone()) return;
+
   markers_.save();
   checkpoints_.save();
 }
@@ -148,12 +156,11 @@ class ServingNode final : public Node {
     started_ = true;
     state_->enable_hash_log_pruning();
     state_->remove_unused_snapshots();
-    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
+    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
-      state_->execution().executor(i).start_memory_checks(env_.is_member());
-    }
+    state_->execution().start_memory_checks();
     trap_log_.start();
-    files_.emplace(env_, *state_);
+    files_.emplace(env_, *state_, log_->directory());
     housekeeper_.emplace("housekeeping", std::chrono::seconds(10), [this] {
       backup_.release_snapshots();
       find_pending_release();
@@ -172,10 +179,13 @@ class ServingNode final : public Node {
   Result<void> stop_for_reopening(std::vector<ClientSockets>& kept) override;
   UpgradeAgent* upgrades() override { return upgrades_.get(); }
 
-  Health health() const override { return health_.health(); }
-  bool failed() const override { return log_->failed(); }
+  Symptoms health() const override { return health_.symptoms(); }
+  bool failed() const override { return log_->failed() && !log_->directory().check(); }
   const Error& failure() const override { return log_->failure(); }
-  bool wants_reopening() const override { return log_->replicator().wants_reopening() || state_->has_unfence_order(); }
+  bool wants_reopening() const override {
+    return (log_->replicator().wants_reopening() || state_->has_unfence_order()) && !log_->directory().check();
+  }
+  MemoryFaults memory_faults() const override { return state_->next_memory_faults(); }
   bool needs_full_scan() const override { return log_->replicator().is_journal_corrupt(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
   ClientEndpoints client_endpoints() const override { return endpoints_; }
@@ -200,6 +210,8 @@ class ServingNode final : public Node {
   void start_bundle_saver();
   void poll_memory();
   void find_pending_release();
+  void wake_threads();
+  bool are_credentials_stale() const;
   bool has_overdue_work() const;
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
@@ -209,6 +221,7 @@ class ServingNode final : public Node {
   Result<void> keep_objects();
   bool must_save_state() const;
   void save_raft_entries();
+  void keep_corrupt_copy();
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -252,6 +265,7 @@ class ServingNode final : public Node {
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints(),
                                 .snapshots = state_->snapshots()}};
   mutable DisputeReplay dispute_replay_{env_};
+  mutable StateRescue rescue_{*state_, log_->replicator(), [this] { wake_threads(); }};
   std::optional<FileSaver> files_;                  // Set while the threads run.
   std::atomic<std::uint32_t> pending_release_ = 0;  // For the metrics. Relaxed: it publishes no other data.
   std::optional<PeriodicThread> housekeeper_;  // For work that can block for long, such as closing a deleted snapshot.
@@ -259,6 +273,7 @@ class ServingNode final : public Node {
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
   std::atomic<std::int64_t> admin_expiry_s_ = 0;
+  std::atomic<bool> has_reload_failed_ = false;  // Relaxed, likewise.
   std::unique_ptr<AdminServer> admin_;
 };
 
@@ -288,6 +303,8 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     LOCKSTEP_TRY(perimeters_[first_with_clients_]->listen(local));
   }
   make_runners();
+  health_.watch_credentials([this] { return are_credentials_stale(); });
+  if (config_.scrubs_in_simulation) state_->execution().start_memory_checks();
   if (!config_.admin.empty()) {
     admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
     admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
@@ -312,7 +329,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all = make_admin_handlers(
-      {env_, *state_, *log_, health_, *upgrades_, backup_, dispute_replay_, perimeters_, endpoints_});
+      {env_, *state_, *log_, health_, *upgrades_, backup_, dispute_replay_, rescue_, perimeters_, endpoints_});
   all.principal = [this](const std::string& issuer, const std::string& subject) {
     return access_->principal_of(issuer, subject, state_->genesis().hash_secret);
   };
@@ -342,8 +359,20 @@ std::vector<Result<void>> ServingNode::reload() {
   if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   results.push_back(member_.reload_certificate());
   results.push_back(access_->reload_certificate());
+  // ClientAccess knows by itself when its credentials are valid again.
+  has_reload_failed_.store(!std::ranges::all_of(results, &Result<void>::has_value), std::memory_order_relaxed);
   results.push_back(access_->reload_credentials());
   return results;
+}
+
+bool ServingNode::are_credentials_stale() const {
+  const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
+  const bool has_expired = expiry_s != 0 && expiry_s < env_.clock.real_ns() / 1'000'000'000;
+  return has_expired || has_reload_failed_.load(std::memory_order_relaxed) || access_->is_stale();
+}
+
+void ServingNode::wake_threads() {
+  for (auto& runner : runners_) runner->notify();
 }
 
 Result<void> ServingNode::make_token_verifier() {
@@ -370,18 +399,15 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
     destinations.queries.push_back(&state_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
-  destinations.disk_full = &health_.rejects_requests();
+  destinations.outage = &health_.outage();
   destinations.memory_full = &member_.leadership().memory_full;
-  destinations.is_behind = &health_.is_behind();
   destinations.bans = &state_->execution().request_bans();
   destinations.executor_of = executor_of_actor;
   destinations.context = &state_->execution();
   // A standalone node has no other leader to refer clients to. Their requests wait until it has elected itself, or fail
   // if it has halted.
-  if (env_.is_member())
-    destinations.leadership = &member_.leadership();
-  else
-    destinations.halted = state_->is_log_only();
+  if (env_.is_member()) destinations.leadership = &member_.leadership();
+  destinations.halted = state_->halted_before().has_value();
   destinations.member = member_.self();
   Perimeter::Options options;
   options.access = access_.get();
@@ -478,7 +504,7 @@ void ServingNode::make_runners() {
 void ServingNode::close_journal() {
   JournalWriter& writer = log_->writer();
   const auto poll_disk = [this] { env_.reactor().run_once(); };
-  const bool is_shutdown = !is_switching_ && !wants_reopening() && !failed();
+  const bool is_shutdown = !is_switching_ && !wants_reopening() && !log_->failed() && !log_->directory().check();
   if (is_shutdown) writer.maintenance().request_resumption(0);
   journal_closed_ = writer.close(poll_disk);
   if (journal_closed_ && is_shutdown) journal_closed_ = writer.shrink(poll_disk);
@@ -502,9 +528,7 @@ void ServingNode::find_pending_release() {
 }
 
 void ServingNode::start_bundle_saver() {
-  bundles_.emplace(config_, *state_, [this] {
-    for (auto& runner : runners_) runner->notify();
-  });
+  bundles_.emplace(config_, *state_, [this] { wake_threads(); });
   log_->replicator().on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
 }
 
@@ -526,34 +550,46 @@ void ServingNode::await_first_batches(bool is_overdue) {
   constexpr int max_wait_ms = 10'000;
   const std::uint64_t no_op = std::max<std::uint64_t>(state_->replay_end().index, 1) + 1;
   const auto is_ready = [&] {
-    return log_->replicator().health().problem.empty() &&
+    return log_->replicator().health().problem.detail.empty() &&
            member_.leadership().sequencing.load(std::memory_order_relaxed) &&
            (!is_overdue || state_->execution().pool().executed_by_all() > no_op);
   };
-  for (int ms = 0; ms < max_wait_ms && !is_ready() && !failed() && !log_->lacks_space(); ++ms)
+  for (int ms = 0; ms < max_wait_ms && !is_ready() && !log_->failed() && !log_->lacks_space(); ++ms)
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   hold_queries(false);
-  for (auto& runner : runners_) runner->notify();
+  wake_threads();
 }
 
 Result<void> ServingNode::stop() {
   if (!started_) return {};
   started_ = false;
+  rescue_.finish();
   files_ ? stop_threads() : close_journal();
   if (bundles_) bundles_->stop();
   upgrades_->stop();
-  if (failed()) return std::unexpected(failure());
+  if (log_->directory().check())
+    return fail(ErrorCode::io, fmt::format("{}: {}, so the node has stopped without storing its state", config_.data,
+                                           log_->directory().evidence()));
+  if (log_->failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
+
   const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
-  const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence().has_value());
+  const bool is_corrupt = state_->execution().corruption().is_raised();
+  const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
   // The evidence lets a member take part in a skip before it has heard from a leader again.
   if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !is_switching_) save_final_state(durable_index);
   bundles_.reset();
+  if (log_->replicator().has_only_copy()) keep_corrupt_copy();
   return recorded;
+}
+
+void ServingNode::keep_corrupt_copy() {
+  if (const auto kept = state_->keep_corrupt_copy(); !kept)
+    log(LogLevel::warning, "node", "cannot keep a copy of the corrupt state: {}", kept.error().message);
 }
 
 /// The snapshot comes first, because the save() of a hosted object may crash.
@@ -593,6 +629,7 @@ void ServingNode::save_raft_entries() {
 
 /// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.
 bool ServingNode::must_save_state() const {
+  if (state_->execution().corruption().is_raised()) return false;
   if (const auto& fence = log_->replicator().fence()) return log_->replicator().served().last > fence->equal_batch;
   return config_.snapshot_on_shutdown && !wants_reopening();
 }
@@ -616,7 +653,7 @@ Result<void> ServingNode::stop_and_keep_sockets(std::vector<ClientSockets>& kept
   constexpr std::int64_t handover_limit_ns = 1'000'000'000;
   drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
   for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
-  for (auto& runner : runners_) runner->notify();
+  wake_threads();
   started_ = true;  // Make stop() close the journal even in a simulation, which never calls start().
   LOCKSTEP_TRY(stop());
   for (auto& perimeter : perimeters_) kept.push_back(perimeter->take_sockets());
@@ -631,9 +668,9 @@ bool ServingNode::poll_drain() {
     upgrades_->cancel();
     log_->replicator().begin_drain();
     for (auto& perimeter : perimeters_) perimeter->request_stop(*drain_deadline_ns_ - 500'000'000);
-    for (auto& runner : runners_) runner->notify();
+    wake_threads();
   }
-  return env_.clock.steady_ns() >= *drain_deadline_ns_ || failed() ||
+  return env_.clock.steady_ns() >= *drain_deadline_ns_ || log_->failed() ||
          (std::ranges::all_of(perimeters_, &Perimeter::stopped) &&
           (log_->replicator().is_drained() || upgrades_->wants_switch()));
 }

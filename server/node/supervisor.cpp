@@ -43,6 +43,7 @@
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/http.hpp"
+#include "server/admin/metrics.hpp"
 #include "server/config/client_ports.hpp"
 #include "server/config/config.hpp"
 #include "server/host/resources.hpp"
@@ -195,18 +196,20 @@ class Service {
   ServiceNotifier notifier_;
 };
 
-AdminHandlers handlers_without_node(const char* reason) {
+AdminHandlers handlers_without_node(Condition condition, const char* detail) {
+  const Symptoms symptoms(condition, detail);
   AdminHandlers handlers;
-  handlers.metrics = [] { return std::string(); };
-  handlers.health = [reason] { return Health{.not_ready = reason}; };
+  handlers.metrics = [symptoms] { return prometheus_text(health_samples(symptoms)); };
+  handlers.health = [symptoms] { return Symptoms(symptoms); };
   return handlers;
 }
 
 Service::Service()
-    : handlers_(handlers_without_node("the node is starting")), notifier_([this] { return is_live(); }) {}
+    : handlers_(handlers_without_node(Condition::replaying, "the node is starting")),
+      notifier_([this] { return is_live(); }) {}
 
 Result<void> Service::begin_recovery(const NodeConfig& config) {
-  set_handlers(handlers_without_node("the node is recovering"));
+  set_handlers(handlers_without_node(Condition::replaying, "the node is recovering"));
   notifier_.recovering();
   if (monitoring_ || config.monitoring.empty()) return {};
   const auto at = LOCKSTEP_TRY(parse_endpoint(config.monitoring));
@@ -228,7 +231,7 @@ void Service::attach(const Node& node) {
 }
 
 void Service::detach() {
-  set_handlers(handlers_without_node("the node is stopping"));
+  set_handlers(handlers_without_node(Condition::stopping, "the node is stopping"));
 }
 
 bool Service::reload(Node& node) {
@@ -252,7 +255,7 @@ void Service::set_handlers(AdminHandlers handlers) {
 
 bool Service::is_live() {
   const std::lock_guard lock(mutex_);
-  return handlers_.health().is_live();
+  return handlers_.health().first_failing(live_check) == nullptr;
 }
 
 /// A file whose appearance signals that the node is serving. open() creates a temporary file before startup, so that a
@@ -417,6 +420,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     ProcessHandover kept;
     LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
     config_.hash_secret = node_->hash_secret();
+    config_.memory_faults = node_->memory_faults();
     const std::uint64_t scan_bytes = config_.old_segment_scan_bytes;
     if (node_->needs_full_scan()) config_.old_segment_scan_bytes = UINT64_MAX;
     node_.reset();

@@ -20,8 +20,9 @@ std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
 std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
                                           const JournalPosition& after, SnapshotControl* snapshots) {
   // `upgrade --data` has only the new code, so it cannot save the objects itself.
-  const bool saves_at_stop = env.application.has_hosted_objects() && env.config.snapshot_on_shutdown &&
-                             !env.is_member() && !state.is_log_only();
+  const std::vector<std::uint32_t>& untracked_types = state.memory_faults().untracked_types;
+  const bool saves_at_stop = (env.application.has_hosted_objects() || !untracked_types.empty()) &&
+                             env.config.snapshot_on_shutdown && !env.is_member() && !state.is_log_only();
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_buffers = env.is_member() ? env.config.batch_buffers / 4 : 0,
                                    .schema_id = env.application.schema_id(),
@@ -33,7 +34,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
                                    .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
                                    .max_key_wait_ns = max_key_wait_ns(state.genesis()),
-                                   .saves_at_stop = saves_at_stop};
+                                   .saves_at_stop = saves_at_stop,
+                                   .rehashed_types = untracked_types};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [number, session] : execution.sessions())
@@ -106,6 +108,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
     clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
   const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
+  directory_.emplace(env.reactor().blocking_disk(), config.data, writer_->maintenance().marks());
   writer_->use_batch_memory(pool_->memory());
   const int error = is_log_only ? ENOTSUP : env.reactor().disk().register_buffer(pool_->memory());
   has_registered_buffers_ = error == 0;
@@ -141,6 +144,17 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
         if (found == nullptr) return std::nullopt;
         return cluster::LocalDivergence{state.fence_for(*found), found->text};
       }};
+  const cluster::CorruptionResponse::Options corruption{
+      .alarm = &state.execution().corruption(),
+      .has_earlier_fault = state.memory_faults().host_faults != 0,
+      .election_ms = config.election_ms,
+      .has_room_for_copy = [&state] { return state.has_room_for_copy(); }};
+  const auto are_files_gone = [this, snapshots] {
+    if (!directory_->are_files_gone()) return false;
+    if (snapshots != nullptr) snapshots->is_forbidden.store(true, std::memory_order_relaxed);
+    return true;
+  };
+
   LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
                                       .disk = env.reactor().blocking_disk(),
                                       .writer = *writer_,
@@ -154,7 +168,9 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                       .options = {.skips = state.skip_options(),
                                                   .executed_batch = state.executed_batch(),
                                                   .progress = progress,
-                                                  .divergence = divergence}}));
+                                                  .divergence = divergence,
+                                                  .corruption = corruption,
+                                                  .are_files_gone = are_files_gone}}));
   if (env.is_member()) state.checkpoints().watch(replicator().served());
   if (!is_log_only)
     state.checkpoints().set_listener(

@@ -6,11 +6,13 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "runtime/io/network_split.hpp"
 #include "runtime/sequencer/cluster_clock.hpp"
 #include "runtime/sequencer/sequencer.hpp"
+#include "server/host/directory_watcher.hpp"
 #include "server/startup/node_recovery.hpp"
 
 namespace lockstep {
@@ -35,6 +37,7 @@ class CommitLog {
   // The remaining functions are thread-safe.
   [[nodiscard]] std::uint64_t sealed_index() const { return pool_->sealed(); }
   [[nodiscard]] const LatencyHistogram& sync_latency() const { return writer_->sync_latency(); }
+  [[nodiscard]] DirectoryWatcher& directory() { return *directory_; }
   [[nodiscard]] bool has_registered_buffers() const { return has_registered_buffers_; }
   [[nodiscard]] bool lacks_space() const { return replicator().lacks_space(); }
   [[nodiscard]] bool failed() const { return replicator().failed(); }
@@ -52,6 +55,7 @@ class CommitLog {
   bool has_registered_buffers_ = false;
   std::unique_ptr<Sequencer> sequencer_;
   std::unique_ptr<cluster::ClusterServices> member_;
+  std::optional<DirectoryWatcher> directory_;
   std::unique_ptr<JournalWriter> writer_;  // Destroyed first: its writes and background tasks use the other fields.
 };
 

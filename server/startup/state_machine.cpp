@@ -11,6 +11,7 @@
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/releases.hpp"
@@ -58,6 +59,8 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   state->fence_ = plan.fence;
   const std::int64_t began_ns = env.clock.steady_ns();
   LOCKSTEP_TRY(state->restore(plan));
+  state->execution_->corruption().tolerate(state->memory_faults_.untracked_types);
+
   // A ban must not run out while the node replays its journal.
   const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
   RequestBans& bans = state->execution_->request_bans();
@@ -94,6 +97,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run && fence_) return restore_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
+  judge_corruption();
   // Until a snapshot follows a break, only these hashes keep the next replay from changing the results again.
   if (identity_.confirmed_break.last_batch > plan.start.position.index) LOCKSTEP_TRY(hash_log_->sync());
   if (replayed_.activation) return save_state(replayed_.final_state);
@@ -105,6 +109,38 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
     log(LogLevel::info, "node", "the history has a break: {}", last.text());
   return open_actor_log();
+}
+
+/// Decides who has corrupted the state of the previous node in this process. The replay has ended at the same batch.
+void StateMachine::judge_corruption() {
+  const std::optional<std::uint32_t> type = std::exchange(memory_faults_.suspect_type, std::nullopt);
+  if (!type) return;
+
+  const std::string copy = std::exchange(memory_faults_.kept_copy, {});
+  if (!copy.empty() && fence_) {
+    log(LogLevel::error, "node", "{} has the state that this node had, with its corruption", copy);
+  } else if (const auto removed = copy.empty() ? Result<void>() : env_.disk().remove(copy); !removed) {
+    log(LogLevel::warning, "node", "{}", removed.error().message);
+  }
+
+  if (!fence_ && execution_->has_corrupt_actor(*type)) {
+    memory_faults_.untracked_types.push_back(*type);
+    return log(LogLevel::error, "node",
+               "the replay has corrupted an actor of {0} too, so a handler makes untracked writes; the node serves on; "
+               "find the handler with `{1} verify --checked --data {2}`, and upgrade to its fix",
+               env_.application.actor(*type)->name, program_invocation_name, config_.data);
+  }
+
+  ++memory_faults_.host_faults;
+  log(LogLevel::error, "node", "{}; test the host's memory, and look for a query handler that writes to its actor",
+      fence_ ? "the corrupt memory has changed the results of this node" : "rebuilt the corrupt state from the disk");
+}
+
+MemoryFaults StateMachine::next_memory_faults() {
+  MemoryFaults next = memory_faults_;
+  if (execution_->corruption().is_raised()) next.suspect_type = execution_->corruption().actor_type();
+  next.kept_copy = kept_copy_;
+  return next;
 }
 
 Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
@@ -432,6 +468,8 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
     if (equal || equal.error().code != ErrorCode::diverged) return equal;
     const std::uint64_t equal_batch = std::max(roots.last_equal_batch(), start.position.index);
     fence_ = cluster::Fence{at.batch, {}, cluster::Fence::Cause::replay, std::min(equal_batch, at.batch - 1)};
+    has_served_other_results_ =
+        last_served_.batch > at.batch || (last_served_.batch == at.batch && last_served_.effects != at.effects);
     return equal;
   };
   if (start.snapshot) {
@@ -504,15 +542,20 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
         "and upgrade to its fix",
         config_.data, difference.message, saved->snapshot->path(), program_invocation_name);
     fence_.reset();
+    uses_later_snapshot_ = true;
     plan.start.snapshot.emplace(std::move(*saved->snapshot));
     plan.start.position = saved->position;
     plan.needs_snapshot = true;
     plan.is_saved = false;
   } else if (env_.is_member()) {
     log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
+    // The corruption explains the difference, and no client has seen it.
+    if (memory_faults_.suspect_type && memory_faults_.host_faults == 0 && !has_served_other_results_)
+      fence_->next = cluster::Fence::Next::fetch;
     LOCKSTEP_TRY(
         cluster::append_marker(env_.disk(), config_.data, cluster::fence_line(*fence_) + difference.message + "\n"));
   } else {
+    judge_corruption();
     return fail(
         ErrorCode::diverged,
         fmt::format(
@@ -546,6 +589,7 @@ Result<void> StateMachine::open_fenced(const JournalPosition& end, const Executi
     if (entry.index >= resumed_index && !is_earlier_stop) checkpoints_->remember(checkpoint_of(entry));
   }
   note_recorded(recorded);
+  judge_corruption();
   if (fence_->next == cluster::Fence::Next::fetch)
     log(LogLevel::warning, "cluster",
         "{}: this member is fenced until it has the leader's state; if no member serves, run `lockstep recover unfence "
@@ -591,6 +635,7 @@ void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
   options.replayed_bytes = replayed_.record_bytes;
   options.replayed_ns = replayed_.record_bytes == 0 ? 0 : static_cast<std::uint64_t>(replay_ns);
   options.segment_bytes = config_.segment_bytes;
+  options.needs_rehash = !memory_faults_.untracked_types.empty();
   snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }
 
@@ -665,6 +710,40 @@ std::optional<Checkpoint> StateMachine::final_state(std::uint64_t durable_index)
   if (last == replayed_.end.index) return replayed_.final_state;
   if (pool.header(last).index != last) return std::nullopt;
   return execution_->end(pool.header(last));
+}
+
+Result<std::uint64_t> StateMachine::save_to(const std::string& directory) {
+  // The files are gone, so no replay will ever compare these hashes.
+  for (const std::uint32_t type : memory_faults_.untracked_types) execution_->rehash(type);
+  const std::optional<Checkpoint> hashes = final_state(UINT64_MAX);
+  if (!hashes) return fail(ErrorCode::incomplete, "the node has not executed a batch");
+
+  Disk& disk = env_.reactor().blocking_disk();
+  LOCKSTEP_TRY(disk.make_directory(directory));
+  if (require_journal(disk, directory))
+    return fail(ErrorCode::usage, directory + " is a data directory; choose another directory");
+
+  const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
+  LOCKSTEP_TRY(save_shards(disk, directory, execution_->all_executors(), header, env_.application));
+  return hashes->batch;
+}
+
+bool StateMachine::has_room_for_copy() {
+  return snapshots_ == nullptr || snapshots_->metrics().available_bytes.value() >= state_bytes();
+}
+
+Result<void> StateMachine::keep_corrupt_copy() {
+  constexpr std::string_view suffix = ".bad";
+  if (execution_->pool().committed().read() == replayed_.end.index) return {};
+
+  for (const ActorType& type : env_.application.actors()) execution_->rehash(type.id);
+  const std::optional<Checkpoint> hashes = final_state(UINT64_MAX);
+  if (!hashes) return fail(ErrorCode::incomplete, "the executors have stopped within a batch");
+
+  const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
+  LOCKSTEP_TRY(save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, suffix));
+  kept_copy_ = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), suffix);
+  return {};
 }
 
 Result<void> StateMachine::keep_final_objects() {

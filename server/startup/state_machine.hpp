@@ -82,6 +82,14 @@ class StateMachine {
   /// snapshot, and the same build starts from it. Call after record_final_hashes(). The hard state does not list this
   /// snapshot yet, so another build still replays and verifies the journal.
   [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t durable_index);
+  /// Writes a snapshot of the last executed batch to another directory, which it creates. Returns that batch. The
+  /// executors must be idle.
+  [[nodiscard]] Result<std::uint64_t> save_to(const std::string& directory);
+  /// Writes a corrupt state to a file that no start uses, until a replay has reproduced its hashes. Call after
+  /// record_final_hashes().
+  [[nodiscard]] Result<void> keep_corrupt_copy();
+  /// Returns false if keep_corrupt_copy() would lack disk space. Thread-safe.
+  [[nodiscard]] bool has_room_for_copy();
   /// Removes the unlisted snapshots that the startup replay has passed, unless the node depends on them.
   void remove_unused_snapshots();
 
@@ -102,6 +110,12 @@ class StateMachine {
   [[nodiscard]] const std::optional<Crash>& halted_before() const { return halted_before_; }
   /// Returns true if the node executes no more batches, because it is fenced or halted.
   [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
+  /// Returns what this start knows. The present corruption, if any, is not included.
+  [[nodiscard]] const MemoryFaults& memory_faults() const { return memory_faults_; }
+  /// Returns what the next start in this process must know. Call after the executors have stopped.
+  [[nodiscard]] MemoryFaults next_memory_faults();
+  /// Returns true if the start has needed a saved state, because a replay or a rebuild gave another one.
+  [[nodiscard]] bool has_replay_differed() const { return uses_kept_objects_ || uses_later_snapshot_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
   /// Returns the skips of handlers that have crashed this build in the last day, oldest first.
   [[nodiscard]] std::vector<Skip> recent_skips() const;
@@ -142,6 +156,7 @@ class StateMachine {
       : env_(env), config_(env.config), identity_(identity), genesis_(genesis) {}
 
   Result<void> restore(ReplayPlan& plan);
+  void judge_corruption();
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   Result<void> open_crash_markers(const ReplayPlan& plan);
   Result<void> read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end);
@@ -184,6 +199,10 @@ class StateMachine {
   Skips skips_;
   bool leaves_memory_to_exec_ = false;
   bool uses_kept_objects_ = false;  // In place of rebuilt ones that differ.
+  bool uses_later_snapshot_ = false;
+  bool has_served_other_results_ = true;  // Unless the replay that set fence_ has ruled that out.
+  MemoryFaults memory_faults_ = config_.memory_faults;
+  std::string kept_copy_;
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

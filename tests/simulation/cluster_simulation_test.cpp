@@ -499,7 +499,7 @@ TEST_CASE_FIXTURE(LateSyncs, "a member reports the loss of synced batches, but n
   for (std::uint32_t i = 0; i != 3; ++i) {
     const std::string metrics = members.at(i).node().admin_handlers().metrics();
     CHECK(metrics.contains("\nlockstep_cluster_data_losses_total 1") == (is_restored && i == follower));
-    CHECK(members.at(i).node().health().not_ready == "");
+    CHECK(members.at(i).node().health().why_failing(ready_check) == "");
   }
 }
 

@@ -344,7 +344,7 @@ class Site {
   }
 
   [[nodiscard]] bool has_halted(std::uint32_t member) {
-    return members_.is_up(member) && members_.at(member).node().health().not_ready.contains("halted");
+    return members_.is_up(member) && members_.at(member).node().health().why_failing(ready_check).contains("halted");
   }
 
   /// A halt lasts if a member cannot prove that it has released nothing. The fix covers only the calls so far.

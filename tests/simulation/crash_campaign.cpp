@@ -579,7 +579,7 @@ class Campaign {
   }
 
   [[nodiscard]] bool is_halted(std::uint32_t member) {
-    return members_.is_up(member) && members_.at(member).node().health().not_ready.contains("halted");
+    return members_.is_up(member) && members_.at(member).node().health().why_failing(ready_check).contains("halted");
   }
   [[nodiscard]] bool is_fenced(std::uint32_t member) {
     return members_.is_up(member) && members_.at(member).node().is_fenced();

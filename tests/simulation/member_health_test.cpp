@@ -36,7 +36,7 @@ struct Fixture {
   bool serves(std::int64_t limit_ns) {
     return run_until([this, before = clients.replied()] { return clients.replied() > before + 40; }, limit_ns);
   }
-  std::string not_ready(std::uint32_t member) { return members.at(member).node().health().not_ready; }
+  std::string not_ready(std::uint32_t member) { return members.at(member).node().health().why_failing(ready_check); }
   void kill(std::uint32_t member) { clients.kill(member); }
   /// Commits batches without `second`, and then gives `third` an outdated disk. The two must not elect a leader.
   void check_loss_is_detected(MemoryDisk outdated) {
@@ -141,7 +141,7 @@ TEST_CASE_FIXTURE(Fixture, "a leader that makes no progress is replaced and repo
                   members.describe());
   CHECK(serves(3 * election_ns));
   CHECK_MESSAGE(members.wait([&] { return not_ready(leader) == reason; }, 20 * election_ns), not_ready(leader));
-  CHECK(members.at(leader).node().health().is_live());
+  CHECK(members.at(leader).node().health().why_failing(live_check) == "");
   CHECK(not_ready(second) == "");
   heal_and_check();
 }
@@ -292,6 +292,33 @@ TEST_CASE_FIXTURE(Fixture, "a follower whose link cannot carry the load is not r
   CHECK(not_ready(leader) + not_ready(second) == "");
   members.fabric().reset_links();
   heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a returning member passes no probe until it has what had committed before its start") {
+  kill(third);
+  REQUIRE(clients.await_replies(3000));
+  const consensus::Index committed = members.status(leader)->commit_index;
+  SUBCASE("under the same leader") {}
+  SUBCASE("under a leader that has never seen it") {
+    kill(leader);
+    members.start(leader);
+    REQUIRE(serves(20 * election_ns));
+  }
+
+  members.start(third);
+  members.set_disk(third, Pace::very_slow);
+  const auto counts = [&] { return members.at(third).node().health().first_failing(quorum_check) == nullptr; };
+  REQUIRE_MESSAGE(members.wait(counts), members.describe());
+  CHECK(members.status(third)->durable_index >= committed);
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a member that starts without a leader is live, but not ready") {
+  for (const std::uint32_t member : {leader, second, third}) kill(member);
+  members.start(third);
+
+  CHECK_FALSE(members.wait([&] { return not_ready(third).empty(); }, 10 * election_ns));
+  CHECK(members.at(third).node().health().why_failing(live_check) == "");
 }
 
 TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a member that lacks them") {

@@ -298,18 +298,22 @@ bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
 
 void SimulatedMembers::reopen(std::uint32_t member) {
   const bool needs_full_scan = at(member).node().needs_full_scan();
-  if (!at(member).node().is_fenced() && cluster::read_fence(at(member).disk(), "/node").value_or(std::nullopt)) {
-    // The member has just diverged, and may save its state.
+  const bool has_diverged =
+      !at(member).node().is_fenced() && cluster::read_fence(at(member).disk(), "/node").value_or(std::nullopt);
+  if (has_diverged || at(member).node().memory_faults().suspect_type) {
+    // The member may save its state, or the hashes of what it has answered.
     stall_disk(member, false);
     running_ = member;
     static_cast<void>(poll_shutdown(member));
     static_cast<void>(at(member).node().stop());
     running_.reset();
   }
-  if (at(member).node().upgrades() == nullptr || !at(member).node().upgrades()->wants_switch())
+  if (at(member).node().upgrades() == nullptr || !at(member).node().upgrades()->wants_switch()) {
+    members_[member].memory_faults = at(member).node().memory_faults();
     kill(member, Crash::process_crash);
-  else if (const auto switched = switch_release(member); !switched)
+  } else if (const auto switched = switch_release(member); !switched) {
     return oracle_.report_violation(invariant::members_stay_up, switched.error().message);
+  }
   members_[member].scans_whole_journal = needs_full_scan && !handover_.state;
   start(member);
 }
@@ -487,6 +491,7 @@ void SimulatedMembers::open(std::uint32_t member, const detail::CodecFactory& re
   config.journal_kept_bytes = 0;
   config.old_segment_scan_bytes = std::exchange(it.scans_whole_journal, false) ? UINT64_MAX : 0;
   config.handler_timeout_ms += it.extra_timeout_ms;
+  config.memory_faults = std::exchange(it.memory_faults, {});
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.read_memory = [this, member] { return read_memory_ ? read_memory_(member) : MemoryUse{}; };
   config.next_release = [this, member] {

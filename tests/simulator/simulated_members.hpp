@@ -322,6 +322,7 @@ class SimulatedMembers {
     bool is_watched = false;
     std::uint64_t hash_log_read_bytes = 0;
     std::uint32_t extra_timeout_ms = 0;
+    MemoryFaults memory_faults = {};  ///< For the next start, which is a reopening in the same process.
     MemoryDisk* live_disk = nullptr;
     bool is_opening = false;
     std::optional<std::size_t> stalled_runner = {};

@@ -249,6 +249,7 @@ struct ClusterStatusOptions {
   std::vector<std::string> admins;
   int timeout_ms = default_timeout_ms(2000);
   bool strict = false;
+  bool quorum = false;
   bool metrics = false;
   bool json = false;
 };
@@ -267,7 +268,7 @@ std::string role_text(const ClusterRow& row) {
 
 Line line_of(const ClusterRow& row) {
   const std::string node = row.node == 0 ? "?" : fmt::format("{}", row.node);
-  const std::string state = state_text(conditions_of(row));
+  const std::string state = state_text(row.conditions);
   if (row.error) return {node, or_dash(row.admin), role_text(row), state, "-", "-", "-", "-", "-", "-", "-", "-", "-"};
   return {node,
           row.admin,
@@ -286,7 +287,7 @@ Line line_of(const ClusterRow& row) {
 
 void print_holders(const ClusterRow& row) {
   constexpr std::size_t max_shown = 3;
-  for (const auto& [resource, holders] : row.holders) {
+  for (const auto& [resource, holders] : row.status.holders) {
     const bool is_memory = resource == "reply_bytes";
     const bool is_replicated = is_memory || resource == "sessions";
     if (is_replicated && row.node != row.leader) continue;
@@ -338,9 +339,7 @@ void print_text(const ClusterReport& summary, const ClusterStatusOptions& option
 
 nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& options) {
   nlohmann::json out{{"node", row.node}, {"admin", row.admin}, {"address", row.address}, {"role", row.role}};
-  const std::vector<Condition> conditions = conditions_of(row);
-  out["state"] = state_name(conditions);
-  if (!conditions.empty()) out["reason"] = reason_name(conditions.front());
+  add_conditions(row.conditions, out);
   if (row.error) {
     out["error"] = row.error->message;
     out["notes"] = row.notes;
@@ -354,7 +353,7 @@ nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& option
               {"applied_batch", row.applied_batch},
               {"durable_batch", row.durable_batch},
               {"notes", row.notes}});
-  for (const auto& [resource, holders] : row.holders)
+  for (const auto& [resource, holders] : row.status.holders)
     for (const NodeStatus::Holder& each : holders)
       out["holders"][resource].push_back({{"principal", each.principal}, {"amount", each.amount}});
   if (row.lag) out["lag"] = *row.lag;
@@ -388,7 +387,8 @@ void print_json(const ClusterReport& summary, const ClusterStatusOptions& option
 
 Result<ExitCode> cluster_status_command(const ClusterStatusOptions& options) {
   ClusterReport summary = query_cluster(LOCKSTEP_TRY(find_members(options.admins)), options.timeout_ms);
-  if (options.strict) require_healthy_members(summary);
+  if (options.strict) require_of_members(summary, strict_check);
+  if (options.quorum) require_of_members(summary, quorum_check);
   if (options.json) {
     print_json(summary, options);
   } else {
@@ -426,7 +426,8 @@ void add_cluster(cli::Command parent) {
                                   [options] { return conclude(cluster_status_command(*options)); });
   add_admin_list(status, &options->admins);
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
-  status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
+  status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and without a fault");
+  status.flag("--quorum", &options->quorum, "Fail unless every member has caught up, so that one may be stopped");
   status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics and /traffic");
   add_admin_options(status);
   status.json_flag(&options->json);

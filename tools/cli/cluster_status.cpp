@@ -18,7 +18,6 @@ namespace {
 
 /// Role reported by a member that is repairing its journal. Such a member does not vote.
 constexpr std::string_view repairing_role = "repairing";
-constexpr std::string_view clock_note = "CLOCK: its clock disagrees with cluster time; check its time service";
 
 using KnownMember = NodeStatus::Member;
 
@@ -28,42 +27,76 @@ std::string repair_note(const NodeStatus::Repair& repair) {
                      repair.last_batch, repair.fetched_batches, pluralize(repair.gaps, "gap"), repair.activity);
 }
 
-void add_notes(const NodeStatus& status, ClusterRow& row) {
-  const NodeStatus::Cluster& cluster = status.cluster;
-  if (cluster.repairing) row.notes.push_back(repair_note(*cluster.repairing));
-  if (status.failed) row.notes.push_back("FAILED: " + status.failure.value_or(""));
-  if (status.fenced)
-    row.notes.push_back(fmt::format("FENCED: the member {}; it stores the log and votes but does not execute",
-                                    status.fenced->reason.empty() ? "has diverged" : status.fenced->reason));
-  if (status.halted)
-    row.notes.push_back(
-        fmt::format("HALTED before {}, which crashes the program; the member stores the log and votes. "
-                    "Run: lockstep recover skip {} --admin {}. Or start a build that fixes the handler",
-                    status.halted->description, status.halted->invocation, row.admin));
-  if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
-  if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
-  if (row.is_memory_full) row.notes.emplace_back("its memory is full");
-  if (cluster.recovering)
-    row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
-  if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
-  if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
-  if (row.is_journal_corrupt)
-    row.notes.push_back(
-        fmt::format("an old journal segment is CORRUPT, but the state is intact; start a new backup, and run: lockstep "
-                    "verify --files {}",
-                    status.data));
-  if (cluster.resumed_after_batch != 0)
-    row.notes.push_back(
-        fmt::format("resumed after a possible loss of acknowledged writes; any that followed batch {} are lost; check "
-                    "them, and restart this node to clear the report",
-                    cluster.resumed_after_batch));
-  if (status.last_break && cluster.accepts_requests)
-    row.notes.push_back("the history has a break: " + status.last_break->text());
+/// Returns the line below a member's row that explains a condition, or an empty string if none is needed.
+std::string condition_note(const Symptom& symptom, const ClusterRow& row) {
+  const NodeStatus& status = row.status;
+  switch (symptom.condition) {
+    case Condition::failed:
+      return "FAILED: " + symptom.detail;
+    case Condition::fenced:
+      if (!status.fenced) break;
+      return fmt::format("FENCED: the member {}; it stores the log and votes but does not execute",
+                         status.fenced->reason.empty() ? "has diverged" : status.fenced->reason);
+    case Condition::halted:
+      if (!status.halted) break;
+      return fmt::format(
+          "HALTED before {}, which crashes the program; the member stores the log and votes. "
+          "Run: lockstep recover skip {} --admin {}. Or start a build that fixes the handler",
+          status.halted->description, status.halted->invocation, row.admin);
+    case Condition::disk_full:
+      return "no space left for its journal";
+    case Condition::memory_full:
+      return "its memory is full";
+    case Condition::lost_writes:
+      return fmt::format(
+          "resumed after a possible loss of acknowledged writes; any that followed batch {} are lost; check them, and "
+          "restart this node to clear the report",
+          status.cluster.resumed_after_batch);
+    case Condition::corrupt_journal:
+      return fmt::format(
+          "an old journal segment is CORRUPT, but the state is intact; start a new backup, and run: lockstep verify "
+          "--files {}",
+          status.data);
+    case Condition::wrong_clock:
+      return "CLOCK: its clock disagrees with cluster time; check its time service";
+    case Condition::repairing:
+      if (!status.cluster.repairing) break;
+      return repair_note(*status.cluster.repairing);
+    case Condition::recovering:
+      if (!status.cluster.recovering) break;
+      return "recovering: its log may be incomplete; cannot lead or vote normally until caught up";
+    case Condition::fetching_snapshot:
+      if (!status.cluster.installing) break;
+      return "installing a snapshot";
+    case Condition::unreachable:
+      if (!row.error) break;
+      return {};
+    case Condition::learner:
+      return {};
+    default:
+      break;
+  }
+
+  const ConditionRow& condition = row_of(symptom.condition);
+  if (condition.is_replicated) return {};  // The alerts have it.
+  return condition.fails(ready_check) ? "NOT READY: " + symptom.detail : symptom.detail;
+}
+
+/// Puts the notes on the member's own state before those that are there already.
+void add_notes(ClusterRow& row) {
+  const NodeStatus& status = row.status;
+  std::vector<std::string> notes;
+  for (const Symptom& symptom : row.conditions)
+    if (std::string note = condition_note(symptom, row); !note.empty()) notes.push_back(std::move(note));
+
+  if (row.has_lost_data) notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
+  if (status.last_break && status.cluster.accepts_requests)
+    notes.push_back("the history has a break: " + status.last_break->text());
   if (status.waiting_actors)
-    row.notes.push_back(fmt::format("upgraded() has yet to run for {}", pluralize(*status.waiting_actors, "actor")));
-  if (cluster.installing) row.notes.emplace_back("installing a snapshot");
-  if (cluster.transferring_to != 0)
-    row.notes.push_back(fmt::format("transferring leadership to node {}", cluster.transferring_to));
+    notes.push_back(fmt::format("upgraded() has yet to run for {}", pluralize(*status.waiting_actors, "actor")));
+  if (status.cluster.transferring_to != 0)
+    notes.push_back(fmt::format("transferring leadership to node {}", status.cluster.transferring_to));
+  row.notes.insert(row.notes.begin(), notes.begin(), notes.end());
 }
 
 const KnownMember* find_known(const std::vector<KnownMember>& members, std::uint64_t node) {
@@ -103,10 +136,7 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
   // The member itself learns this late, because the leader's report waits behind the batches that it lacks.
-  if (known.behind && row.not_ready != cluster::behind_problem) {
-    row.notes.push_back(fmt::format("NOT READY: {}", cluster::behind_problem));
-    if (row.not_ready.empty()) row.not_ready = cluster::behind_problem;
-  }
+  if (known.behind) row.conditions.add(Condition::behind, std::string(cluster::behind_problem));
   if (known.role != "learner") return;
   if (known.catch_up == "finished" || row.lag == 0)
     row.notes.emplace_back("caught up; ready for promotion");
@@ -143,31 +173,43 @@ void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members) {
     ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
     if (row.error && known.connected == true) row.notes.push_back(fmt::format("connected to node {}", authority.node));
-    if (known.clock_alarm && !row.has_clock_alarm) {
-      row.has_clock_alarm = true;
-      row.notes.emplace_back(clock_note);
-    }
+    if (known.clock_alarm) row.conditions.add(Condition::wrong_clock, "the clock disagrees with cluster time");
     if (summary.leader != 0 && known.role == "voter" && (known.connected == true || known.node == summary.leader))
       ++summary.connected;
   }
 }
 
-/// Returns why a member is not fully healthy, or an empty string.
-std::string member_problem(const ClusterRow& row) {
+/// Adds the conditions that only this command can see.
+void add_outside_conditions(std::vector<ClusterRow>& rows) {
+  const bool is_one_silent = std::ranges::any_of(rows, [](const ClusterRow& row) { return row.error.has_value(); });
+  for (ClusterRow& row : rows) {
+    if (row.error) row.conditions.add(Condition::unreachable, row.error->message);
+    if (row.role == "deposed") row.conditions.add(Condition::no_leader, "another member leads in a later term");
+    if (is_one_silent) row.conditions.remove(Condition::disconnected);  // That member's row explains it.
+  }
+}
+
+/// Adds the conditions of serving members that raise an alert. Nothing else in the table would draw attention to them.
+void add_member_alerts(ClusterReport& summary) {
+  for (const ClusterRow& row : summary.rows) {
+    for (const auto& [condition, detail] : row.conditions) {
+      const ConditionRow& listed = row_of(condition);
+      const bool is_explained = listed.is_replicated && condition != Condition::lost_messages;
+      const bool is_repeated = listed.is_replicated && summary.leader != 0 && row.node != summary.leader;
+      if (listed.state != MemberState::serving || !listed.fails(strict_check) || is_explained || is_repeated) continue;
+      summary.alerts.push_back(fmt::format("node {}: {}; `recover` names the remedy", row.node, detail));
+    }
+  }
+}
+
+/// Returns why a member fails `check`, or an empty string.
+std::string member_problem(const ClusterRow& row, Check check) {
   if (row.error) return row.error->message;
-  if (!row.not_ready.empty()) return row.not_ready;
-  if (row.has_clock_alarm) return "the clock disagrees with cluster time";
-  if (row.is_disk_full) return "the disk is full";
-  if (row.is_journal_corrupt) return "an old journal segment is corrupt";
-  if (row.is_memory_full) return "the memory is full";
-  if (row.resumed_after_batch != 0)
-    return fmt::format("acknowledged writes after batch {} may be lost", row.resumed_after_batch);
-  if (row.stopped_links != 0) return pluralize(row.stopped_links, "stopped link");
-  if (row.stuck_upgrades != 0) return "upgraded() has failed for " + pluralize(row.stuck_upgrades, "actor");
-  if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
-  if (row.stuck_timers != 0) return pluralize(row.stuck_timers, "stuck timer");
-  if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
-  return {};
+
+  // A learner is no part of the quorum, so its own check fails.
+  if (row.conditions.has(Condition::learner) && check == quorum_check) check = ready_check;
+  if (const Symptom* const symptom = row.conditions.first_failing(check)) return symptom->detail;
+  return row.lag ? "" : "not caught up with the leader";
 }
 
 void assess_health(ClusterReport& summary) {
@@ -201,7 +243,7 @@ void assess_health(ClusterReport& summary) {
                       row.node));
   if (summary.voters == 0) return set_verdict(ExitCode::incomplete, "no reachable node knows the membership");
   const bool sees_quorum = 2 * std::max(summary.reachable, summary.connected) > summary.voters;
-  const auto follows_leader = [](const ClusterRow& row) { return row.leader != 0 && row.not_ready.empty(); };
+  const auto follows_leader = [](const ClusterRow& row) { return row.leader != 0 && row.is_ready(); };
   if (const auto row = std::ranges::find_if(summary.rows, follows_leader);
       !sees_quorum && summary.leader == 0 && row != summary.rows.end())
     return set_verdict(
@@ -213,9 +255,9 @@ void assess_health(ClusterReport& summary) {
                        fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
   if (summary.leader == 0) return set_verdict(ExitCode::incomplete, "no reachable leader");
   const ClusterRow& leader = *std::ranges::find(summary.rows, summary.leader, &ClusterRow::node);
-  if (!leader.not_ready.empty())
-    return set_verdict(ExitCode::incomplete,
-                       fmt::format("the leader, node {}, is not ready: {}", leader.node, leader.not_ready));
+  if (!leader.is_ready())
+    return set_verdict(ExitCode::incomplete, fmt::format("the leader, node {}, is not ready: {}", leader.node,
+                                                         leader.conditions.why_failing(ready_check)));
   set_verdict(ExitCode::success, {});
 }
 
@@ -242,12 +284,8 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.node = cluster.node;
   row.address = cluster.peers;
   row.role = cluster.stale ? "stuck" : cluster.role;
-  row.not_ready = status.not_ready.value_or("");
+  row.conditions = status.conditions;
   row.has_lost_data = cluster.lost_batches;
-  row.has_clock_alarm = status.clock.alarm;
-  row.is_disk_full = cluster.disk_full;
-  row.is_journal_corrupt = status.journal_corrupt;
-  row.is_memory_full = status.memory_full;
   row.build = cluster.build;
   row.durability = status.durability;
   row.term = cluster.term;
@@ -257,18 +295,8 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.committed_batch = cluster.committed_batch;
   row.applied_batch = cluster.applied_batch;
   row.members = cluster.members;
-  row.alerts = status.alerts;
-  row.holders = status.holders;
-  row.stopped_links = status.stopped_links.size();
-  row.resumed_after_batch = cluster.resumed_after_batch;
-  if (const auto& stuck = status.stuck_calls) {
-    row.stuck_calls = stuck->count - std::min(stuck->count, stuck->timers + stuck->upgrades);
-    row.stuck_timers = stuck->timers;
-    row.stuck_upgrades = stuck->upgrades;
-  }
   if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
-  add_notes(status, row);
   if (row.role == repairing_role) return row;
   if (row.members.empty()) return row;  // A node that has just started does not list the members yet.
   if (const KnownMember* const self = find_known(row.members, row.node); self == nullptr) {
@@ -279,21 +307,12 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   return row;
 }
 
-std::vector<Condition> conditions_of(const ClusterRow& row) {
-  if (row.error) return {Condition::unreachable};
+std::string state_text(const Symptoms& conditions) {
+  if (conditions.state() == MemberState::serving) return "serving";
 
-  NodeStatus status = row.status;
-  status.clock.alarm = row.has_clock_alarm;
-  if (!row.not_ready.empty() || row.role == "deposed") status.not_ready = row.not_ready;
-  return conditions_of(status);
-}
-
-std::string state_text(const std::vector<Condition>& conditions) {
-  if (conditions.empty()) return "serving";
-
-  std::string reason(reason_name(conditions.front()));
+  std::string reason(row_of(conditions.begin()->condition).name);
   std::ranges::replace(reason, '_', ' ');
-  return (needs_operator(conditions.front()) ? "needs an operator: " : "catching up: ") + reason;
+  return (conditions.state() == MemberState::needs_operator ? "needs an operator: " : "catching up: ") + reason;
 }
 
 ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources) {
@@ -305,7 +324,7 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     const ClusterRow authority = *best;
     const bool leads = authority.role == "leader";
     if (leads) summary.leader = authority.node;
-    summary.alerts = authority.alerts;
+    summary.alerts = authority.status.alerts;
     summary.durability = authority.durability;
     std::set<std::uint64_t> counted;
     for (ClusterRow& row : summary.rows) {
@@ -324,15 +343,18 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     if (!row.error && !summary.durability.empty() && row.durability != summary.durability)
       row.notes.push_back(fmt::format("its durability is {}; use the same on all members", row.durability));
   note_divergence(summary);
+  add_outside_conditions(summary.rows);
+  for (ClusterRow& row : summary.rows) add_notes(row);
   std::ranges::sort(summary.rows, {},
                     [](const ClusterRow& row) { return std::pair(row.node == 0 ? UINT64_MAX : row.node, row.admin); });
+  add_member_alerts(summary);
   assess_health(summary);
   return summary;
 }
 
-void require_healthy_members(ClusterReport& summary) {
+void require_of_members(ClusterReport& summary, Check check) {
   for (const ClusterRow& row : summary.rows) {
-    const std::string problem = member_problem(row);
+    const std::string problem = member_problem(row, check);
     if (summary.verdict != ExitCode::success || problem.empty()) continue;
     summary.verdict = ExitCode::incomplete;
     summary.reason = row.node == 0 ? problem : fmt::format("node {}: {}", row.node, problem);

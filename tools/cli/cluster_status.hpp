@@ -12,7 +12,7 @@
 
 #include "base/exit_code.hpp"
 #include "replay/core/hash_compare.hpp"
-#include "server/admin/member_state.hpp"
+#include "runtime/core/conditions.hpp"
 #include "server/admin/node_status.hpp"
 
 namespace lockstep {
@@ -32,25 +32,16 @@ struct ClusterRow {
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  std::string not_ready;       ///< Why the member cannot serve clients; empty if it can.
-  bool has_lost_data = false;  ///< True if batches that the member acknowledged are missing from its disk.
-  bool has_clock_alarm = false;
-  bool is_disk_full = false;
-  bool is_journal_corrupt = false;
-  bool is_memory_full = false;
+  Symptoms conditions;                      ///< Those that the member reports, and those that only the others can see.
+  bool has_lost_data = false;               ///< True if batches that the member acknowledged are missing from its disk.
   std::optional<std::uint64_t> fenced_at;   ///< Batch at which the member's state diverged.
   std::optional<std::uint64_t> lag;         ///< Number of the leader's batches not yet durable on this member.
   std::optional<Checkpoint> checkpoint;     ///< The member's latest state hash.
   std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.
   std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
-  std::vector<std::string> alerts;          ///< See NodeStatus::alerts.
-  NodeStatus::Holders holders;
-  std::uint64_t stuck_calls = 0;
-  std::uint64_t stuck_timers = 0;
-  std::uint64_t stuck_upgrades = 0;
-  std::uint64_t resumed_after_batch = 0;
-  std::uint64_t stopped_links = 0;
-  NodeStatus status;  ///< As the member has sent it.
+  NodeStatus status;                        ///< As the member has sent it.
+
+  [[nodiscard]] bool is_ready() const { return !error && conditions.first_failing(ready_check) == nullptr; }
 };
 
 struct ClusterReport {
@@ -68,17 +59,14 @@ struct ClusterReport {
 
 [[nodiscard]] ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status);
 
-/// Returns the member's own conditions, and those that only the others can see.
-[[nodiscard]] std::vector<Condition> conditions_of(const ClusterRow& row);
 /// Returns a text such as "serving" or "needs an operator: disk full".
-[[nodiscard]] std::string state_text(const std::vector<Condition>& conditions);
+[[nodiscard]] std::string state_text(const Symptoms& conditions);
 
 /// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
-/// Implements --strict: marks the cluster as unhealthy if any member is unreachable, not ready or lagging, or has a
-/// clock alarm, a full disk, a stuck handler, a stopped link or a report of lost writes.
-void require_healthy_members(ClusterReport& summary);
+/// Marks the cluster as unhealthy if a member has a condition that fails `check`, or if its progress is unknown.
+void require_of_members(ClusterReport& summary, Check check);
 
 /// Queries every admin address and builds the report.
 [[nodiscard]] ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms);

@@ -292,9 +292,85 @@ TEST_CASE("a member is serving, catching up or needs an operator, and only the l
   };
   for (const auto& [changes, expected] : cases) {
     const ClusterReport report = report_with(json::parse(changes));
-    const std::vector<Condition> conditions = conditions_of(node_in(report, 2));
+    const Symptoms& conditions = node_in(report, 2).conditions;
     CHECK(state_text(conditions) == expected);
-    CHECK(kinds_of(diagnose(report, {})) == (expected.starts_with("needs") ? reason_name(conditions.front()) : ""));
+    CHECK(kinds_of(diagnose(report, {})) ==
+          (expected.starts_with("needs") ? lockstep::row_of(conditions.begin()->condition).name : ""));
+  }
+}
+
+json conditions(std::initializer_list<Condition> list) {
+  Symptoms symptoms;
+  for (const Condition condition : list) symptoms.add(condition, "evidence");
+  json changes;
+  add_conditions(symptoms, changes);
+  return changes;
+}
+
+TEST_CASE("--strict, --quorum and `recover` follow each row of the condition table") {
+  for (const ConditionRow& row : condition_table()) {
+    CAPTURE(row.name);
+    json leader = page_of({.node = 1, .role = "leader"});
+    if (row.is_replicated) leader.merge_patch(conditions({row.condition}));
+    json follower = page_of({.node = 2});
+    follower.merge_patch(conditions({row.condition}));
+    const ClusterReport report = make_cluster_report(
+        {must(read_cluster_row("127.0.0.1:9001", leader.dump())),
+         must(read_cluster_row("127.0.0.1:9002", follower.dump())), row_of({.node = 3}), row_of({.node = 4})},
+        {});
+
+    for (const Check check : {strict_check, quorum_check}) {
+      ClusterReport checked = report;
+      require_of_members(checked, check);
+      CHECK((checked.verdict != ExitCode::success) == (row.fails(check) && row.condition != Condition::learner));
+    }
+
+    const std::vector<Fault> faults = diagnose(report, {});
+    CHECK(kinds_of(faults) == (row.fails(recover_check) ? row.name : ""));
+    CHECK(remark_on(report, {}).size() == (row.fails(recover_check) ? 0 : 1));
+  }
+}
+
+/// Returns the faults of a cluster whose leader and whose follower 2 have `changes`, and whose voter 3 may be down.
+std::vector<Fault> faults_with(const json& leader_changes, const json& follower_changes, bool is_third_down) {
+  json leader = page_of({.node = 1, .role = "leader"});
+  leader.update(leader_changes);
+  json follower = page_of({.node = 2});
+  follower.update(follower_changes);
+  return diagnose(make_cluster_report(
+                      {must(read_cluster_row("127.0.0.1:9001", leader.dump())),
+                       must(read_cluster_row("127.0.0.1:9002", follower.dump())),
+                       is_third_down ? unreachable_row("127.0.0.1:9003") : row_of({.node = 3}), row_of({.node = 4})},
+                      {}),
+                  {});
+}
+
+TEST_CASE("`recover` names what blocks a repair") {
+  const json healthy = conditions({});
+  const json halted = conditions({Condition::halted});
+
+  CHECK(faults_with(healthy, halted, false).at(0).blockers.empty());
+  CHECK(faults_with(healthy, halted, true).at(1).blockers ==
+        std::vector<std::string>{"node 3 does not answer; bring it back first"});
+  CHECK(faults_with(conditions({Condition::disk_full}), halted, false).at(0).blockers.at(0).starts_with("node 1"));
+}
+
+TEST_CASE("a silent member may have the only right state while another is fenced") {
+  const json healthy = conditions({});
+  const auto mentions = [](const Fault& fault, std::string_view text) {
+    return std::ranges::any_of(fault.remedies, [&](const std::string& remedy) { return remedy.contains(text); });
+  };
+
+  const Fault harmless = faults_with(healthy, healthy, true).at(0);
+  CHECK(harmless.risk.starts_with("nothing"));
+  CHECK(harmless.remedies.at(2).contains("cluster add"));
+  CHECK(harmless.remedies.at(3).starts_with("only after that has succeeded"));
+
+  const std::vector<Fault> faults = faults_with(healthy, conditions({Condition::fenced}), true);
+  REQUIRE(kinds_of(faults) == "unreachable fenced");
+  for (const Fault& fault : faults) {
+    CHECK(fault.risk.starts_with("the state that clients saw, because only node 3 may have it"));
+    CHECK_FALSE(mentions(fault, "cluster remove"));
   }
 }
 

@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <map>
 #include <optional>
+#include <span>
 #include <tuple>
 #include <utility>
 
@@ -22,13 +23,33 @@
 namespace lockstep {
 namespace {
 
-constexpr const char* no_risk = "nothing";
-constexpr const char* skip_risk =
-    "the effects of that invocation, if you skip it; the command asks before any acknowledged result can change";
-constexpr const char* unfence_risk = "nothing without --confirm; the command first lists each result that may change";
-
 std::string member_name(const ClusterRow& row) {
   return row.node == 0 ? "the node at " + row.admin : fmt::format("node {}", row.node);
+}
+
+std::string risk_of(Condition condition) {
+  return std::string(row_of(condition).risk);
+}
+
+/// Turns a remedy of the condition table into a sentence about one member.
+std::string remedy_text(std::string_view remedy, const ClusterRow& row, const std::vector<std::string>& admins) {
+  const std::string text = fmt::format(fmt::runtime(remedy), fmt::arg("node", row.node), fmt::arg("admin", row.admin),
+                                       fmt::arg("data", shell_word(row.status.data)));
+  const std::size_t prompt = text.find("$ ");
+  if (prompt == std::string::npos) return text;
+
+  const std::string arguments = text.substr(prompt + 2);
+  const bool has_target = arguments.contains("--admin ") || arguments.contains("--data ");
+  return text.substr(0, prompt) +
+         (has_target ? shell_word(program_invocation_name) + " " + arguments : admin_command(arguments, admins));
+}
+
+std::vector<std::string> remedies_of(Condition condition, const ClusterRow& row,
+                                     const std::vector<std::string>& admins) {
+  std::vector<std::string> remedies;
+  for (const std::string_view remedy : row_of(condition).remedies)
+    if (!remedy.empty()) remedies.push_back(remedy_text(remedy, row, admins));
+  return remedies;
 }
 
 class ClusterDiagnosis {
@@ -39,17 +60,17 @@ class ClusterDiagnosis {
   std::vector<Fault> run() && {
     std::map<Condition, Rows> members;
     for (const ClusterRow& row : cluster_.rows)
-      for (const Condition condition : conditions_of(row)) members[condition].push_back(&row);
+      for (const Symptom& symptom : row.conditions)
+        if (row_of(symptom.condition).fails(recover_check)) members[symptom.condition].push_back(&row);
 
     // A halted or fenced member does not lead, but that is no loss of the quorum.
     const bool has_other_cause = members.contains(Condition::fenced) || members.contains(Condition::halted);
-    if (lacks_quorum(has_other_cause)) {
+    if (lacks_quorum(has_other_cause) && !members.contains(Condition::files_gone)) {
       add_quorum_loss(members[Condition::unreachable]);
       members.erase(Condition::unreachable);
     }
     if (!members.contains(Condition::fenced)) add_differing_states();
     for (const auto& [condition, rows] : members) add_condition(condition, rows);
-    if (const ClusterRow* const source = most_advanced_member()) add_application_faults(source->status);
     return std::move(faults_);
   }
 
@@ -66,12 +87,53 @@ class ClusterDiagnosis {
     return best == cluster_.rows.end() || best->error ? nullptr : &*best;
   }
 
+  [[nodiscard]] bool serves() const {
+    return std::ranges::any_of(cluster_.rows, [](const ClusterRow& row) { return row.leader != 0 && row.is_ready(); });
+  }
+
+  /// Returns the members that cannot show their state, if the others disagree about it.
+  [[nodiscard]] Rows possible_witnesses() const {
+    const auto is_fenced = [](const ClusterRow& row) { return row.conditions.has(Condition::fenced); };
+    if (cluster_.roots.kind != HashVerdict::Kind::diverged && std::ranges::none_of(cluster_.rows, is_fenced)) return {};
+
+    Rows witnesses;
+    for (const ClusterRow& row : cluster_.rows)
+      if (!is_fenced(row) && (row.error || row.conditions.first_failing(quorum_check) != nullptr) &&
+          row.conditions.state() == MemberState::needs_operator)
+        witnesses.push_back(&row);
+    return witnesses;
+  }
+
+  [[nodiscard]] static std::string witness_risk(const Rows& witnesses) {
+    const auto name = [](const ClusterRow* row) { return member_name(*row); };
+    return fmt::format("the state that clients saw, because only {} may have it; do not kill, erase or replace {}",
+                       join(witnesses, " or ", name), witnesses.size() == 1 ? "that member" : "those members");
+  }
+
+  /// Returns what keeps the remedy of `condition` from working.
+  [[nodiscard]] std::vector<std::string> blockers_of(Condition condition) const {
+    const Prerequisite needed = row_of(condition).prerequisite;
+    const bool lacks_leader = needed == Prerequisite::leader && !serves();
+    if (!lacks_leader && needed != Prerequisite::all_members) return {};
+
+    std::vector<std::string> blockers;
+    if (lacks_leader) blockers.emplace_back("the remedy needs a leader, and no member serves");
+    for (const ClusterRow& row : cluster_.rows) {
+      const Symptom* const worst =
+          row.conditions.state() == MemberState::needs_operator ? &*row.conditions.begin() : nullptr;
+      if (worst == nullptr || worst->condition == condition) continue;
+      if (row.error)
+        blockers.push_back(member_name(row) + " does not answer; bring it back first");
+      else if (row_of(worst->condition).fails(ready_check))
+        blockers.push_back(
+            fmt::format("{} cannot take part, because {}; repair that first", member_name(row), worst->detail));
+    }
+    return blockers;
+  }
+
   /// A member that has lost batches does not vote until it has caught up.
   [[nodiscard]] bool lacks_quorum(bool has_other_cause) const {
-    const auto follows_leader = [](const ClusterRow& row) {
-      return !row.error && row.leader != 0 && row.not_ready.empty();
-    };
-    if (cluster_.voters == 0 || std::ranges::any_of(cluster_.rows, follows_leader)) return false;
+    if (cluster_.voters == 0 || serves()) return false;
 
     const auto is_absent = [&](const ClusterRow& row) {
       return row.error ? row.role == "voter" : row.has_lost_data && !has_other_cause;
@@ -94,6 +156,7 @@ class ClusterDiagnosis {
     std::vector<std::string> missing;
     for (const ClusterRow* const row : unreachable)
       if (row->node != 0) missing.push_back(member_name(*row));
+    const Rows witnesses = possible_witnesses();
     faults_.push_back(
         {"no_quorum",
          fmt::format("the cluster has no quorum, because too few of its {} voters have their data and answer",
@@ -106,6 +169,7 @@ class ClusterDiagnosis {
          fmt::format("nothing if the members return; otherwise the acknowledged writes that {} lacks, whose log ends "
                      "at batch {}",
                      member_name(survivor), survivor.last_batch)});
+    if (!witnesses.empty()) faults_.back().risk = witness_risk(witnesses);
   }
 
   void add_differing_states() {
@@ -119,20 +183,26 @@ class ClusterDiagnosis {
   }
 
   void add_condition(Condition condition, const Rows& rows) {
-    if (condition == Condition::fenced) return add_fence(rows);
-    if (condition == Condition::halted) return add_halt(rows);
-    if (!needs_operator(condition)) return;
-
-    for (const ClusterRow* const row : rows) {
-      Fault fault = fault_of_member(condition, *row);
-      fault.kind = reason_name(condition);
-      faults_.push_back(std::move(fault));
+    const std::size_t first = faults_.size();
+    if (condition == Condition::fenced) {
+      add_fence(rows);
+    } else if (condition == Condition::halted) {
+      add_halt(rows);
+    } else if (row_of(condition).is_replicated) {
+      // A member that lags may still have a condition that has ended.
+      const ClusterRow& source = *most_advanced_member();
+      if (source.conditions.has(condition)) add_program_faults(condition, source);
+    } else {
+      for (const ClusterRow* const row : rows) faults_.push_back(fault_of_member(condition, *row));
     }
+
+    for (Fault& fault : std::span(faults_).subspan(first)) fault.blockers = blockers_of(condition);
   }
 
   void add_fence(const Rows& rows) {
     const auto describe = [](const ClusterRow* row) {
-      return fmt::format("{} is fenced: it {}", member_name(*row), row->status.fenced.value().reason);
+      return fmt::format("{} is fenced: it {}", member_name(*row),
+                         row->status.fenced.value_or(NodeStatus::Fence{}).reason);
     };
     const auto executes = [](const ClusterRow& row) { return !row.error && !row.fenced_at; };
     const std::string find_cause = fmt::format(
@@ -140,7 +210,7 @@ class ClusterDiagnosis {
         "bundle-* of two members, such as in {}",
         rows.front()->status.data);
 
-    Fault fault{"fenced", join(rows, "; ", describe), {}, unfence_risk};
+    Fault fault{"fenced", join(rows, "; ", describe), {}, risk_of(Condition::fenced)};
     if (std::ranges::any_of(cluster_.rows, executes)) {
       fault.remedies = {find_cause,
                         "fix it: repair the host, or install a new release and run: " + command("upgrade RELEASE"),
@@ -149,12 +219,13 @@ class ClusterDiagnosis {
     } else {
       fault.remedies = {"let one member serve again: " + command("recover unfence"), find_cause};
     }
+    if (const Rows witnesses = possible_witnesses(); !witnesses.empty()) fault.risk = witness_risk(witnesses);
     faults_.push_back(std::move(fault));
   }
 
   void add_halt(const Rows& rows) {
     const NodeStatus& status = rows.front()->status;
-    const NodeStatus::Halt& halt = status.halted.value();
+    const NodeStatus::Halt halt = status.halted.value_or(NodeStatus::Halt{});
     const auto name = [](const ClusterRow* row) { return member_name(*row); };
     faults_.push_back(
         {"halted",
@@ -163,90 +234,69 @@ class ClusterDiagnosis {
           "or start the members with a build that fixes the handler; their logs have its backtrace",
           "or remove an outside cause, stop each halted member, and run on its directory: " +
               next_command("recover unfence", status.data)},
-         skip_risk});
+         risk_of(Condition::halted)});
   }
 
-  [[nodiscard]] std::vector<std::string> remedies_for_silence(const ClusterRow& row) const {
-    const std::string program = shell_word(program_invocation_name);
-    std::vector<std::string> remedies{
-        "check that it runs, and that this host can reach its admin port",
-        fmt::format("if it does not start, read its log, and run on its host: {} recover --data DIR", program)};
-    if (most_advanced_member() == nullptr)
-      remedies.emplace_back("to learn the state of the cluster, run this command with the address of another member");
-    if (row.node != 0 && cluster_.leader != 0) {
-      remedies.push_back("if its data is lost, start an empty node with a new ID and [cluster] join = true, and run: " +
-                         command("cluster add ID HOST:PORT"));
-      remedies.push_back("then remove the lost member: " + command(fmt::format("cluster remove {}", row.node)));
+  /// The new member comes first, and votes only once it has caught up. So no step leaves fewer members to spare.
+  void add_replacement(Fault& fault, const ClusterRow& row, std::string_view opening) const {
+    const std::string add = row.role == "learner" ? "cluster add ID HOST:PORT --learner" : "cluster add ID HOST:PORT";
+    fault.remedies.push_back(fmt::format("{}start an empty node with a new ID and [cluster] join = true, and run: {}",
+                                         opening, command(add)));
+    fault.remedies.push_back("only after that has succeeded, remove the old member: " +
+                             command(fmt::format("cluster remove {}", row.node)));
+  }
+
+  void refine_silence(Fault& fault, const ClusterRow& row) const {
+    fault.description = fmt::format("{} does not answer: {}", member_name(row), row.error.value().message);
+    if (most_advanced_member() == nullptr) {
+      fault.remedies.emplace_back(
+          "to learn the state of the cluster, run this command with the address of another member");
+      fault.risk = "unknown, because no member has answered";
+    } else if (row.node != 0 && cluster_.leader != 0 && possible_witnesses().empty()) {
+      add_replacement(fault, row, "if its data is lost, ");
     }
-    return remedies;
   }
 
-  [[nodiscard]] Fault clock_fault(const ClusterRow& row) const {
+  void refine_missing_files(Fault& fault, const ClusterRow& row) const {
+    const ClusterRow& best = *most_advanced_member();
+    if (serves() && possible_witnesses().empty()) {
+      fault.remedies.front() = "the other members have its state; for a copy of its own, " + fault.remedies.front();
+      add_replacement(fault, row, "");
+      fault.risk = "nothing, while a majority of the members keeps its data";
+    } else if (&row != &best && best.conditions.has(Condition::files_gone)) {
+      fault.remedies = {
+          fmt::format("do not stop the node until the state of {}, which is newer, is saved", member_name(best))};
+    } else {
+      const std::string saved = shell_word(row.status.data + "-saved");
+      fault.remedies.push_back(fmt::format("if no other member has its files, stop all nodes, and then run: {}",
+                                           next_command("restore " + saved, row.status.data)));
+    }
+  }
+
+  void refine_wrong_clock(Fault& fault, const ClusterRow& row) const {
+    if (!row.status.clock.alarm) return;  // Only its peers have seen it.
+
     const std::int64_t offset_s = row.status.clock.offset_ms / 1000;
-    Fault fault{"",
-                fmt::format("the clock of {} is {} s {} cluster time", member_name(row), std::abs(offset_s),
-                            offset_s < 0 ? "behind" : "ahead of"),
-                {"correct the time service of its host"},
-                no_risk};
-    if (offset_s <= 0 || row.node != cluster_.leader) return fault;
+    fault.description = fmt::format("the clock of {} is {} s {} cluster time", member_name(row), std::abs(offset_s),
+                                    offset_s < 0 ? "behind" : "ahead of");
+    if (offset_s <= 0 || row.node != cluster_.leader) return;
 
     fault.remedies.push_back("if that clock is right, move cluster time forward: " + command("recover clock"));
     fault.risk = "cluster time never moves back, and the timers that become due fire at once";
-    return fault;
   }
 
+  /// Starts from the row of the condition table, and adds what depends on the other members.
   [[nodiscard]] Fault fault_of_member(Condition condition, const ClusterRow& row) const {
-    const std::string name = member_name(row);
-    const NodeStatus& status = row.status;
-    switch (condition) {
-      case Condition::unreachable:
-        return {"", fmt::format("{} does not answer: {}", name, row.error.value().message), remedies_for_silence(row),
-                most_advanced_member() != nullptr ? "nothing, while a majority of the members keeps its data"
-                                                  : "unknown, because no member has answered"};
-      case Condition::failed:
-        return {"",
-                fmt::format("{} has failed: {}", name, status.failure.value_or("")),
-                {"remove that cause, and start the node again"},
-                no_risk};
-      case Condition::disk_full:
-        return {"",
-                fmt::format("the disk of {} is full", name),
-                {fmt::format("enlarge the disk of {}, or delete unrelated files; the node then resumes by itself",
-                             status.data)},
-                "nothing, unless you delete a journal segment or a snapshot"};
-      case Condition::memory_full:
-        return {"",
-                fmt::format("the memory of {} is full, so the cluster rejects requests", name),
-                {"raise its memory limit; if that needs a restart, restart one member at a time"},
-                no_risk};
-      case Condition::stalled:
-        return {"",
-                fmt::format("{} makes no progress: {}", name, row.not_ready),
-                {"check the disk and the CPU of its host; if a handler is named, measure it with `replay profile`",
-                 "if the stall lasts, restart the node"},
-                no_risk};
-      case Condition::not_a_member:
-        return {"",
-                fmt::format("{} is not a member of the cluster", name),
-                {"if it is new, run: " + command(fmt::format("cluster add {} HOST:PORT", row.node)),
-                 "if it was removed, stop it"},
-                no_risk};
-      case Condition::lost_writes:
-        return {
-            "",
-            fmt::format("{} has resumed the cluster after a possible loss of writes", name),
-            {"compare what your clients were told with the state, and then restart that node to clear the report"},
-            fmt::format("the acknowledged writes that followed batch {} are already lost", row.resumed_after_batch)};
-      case Condition::corrupt_journal:
-        return {"",
-                fmt::format("an old journal segment of {} is corrupt", name),
-                {"start a new backup, and check the disk",
-                 "to name the file, run: " + next_command("verify --files", status.data),
-                 "replace that file from a copy, or let the node prune it"},
-                "the history in that segment; the state is intact"};
-      default:
-        return clock_fault(row);
-    }
+    Fault fault{std::string(row_of(condition).name),
+                fmt::format("{}: {}", member_name(row), row.conditions.find(condition)->detail),
+                remedies_of(condition, row, admins_), risk_of(condition)};
+
+    if (condition == Condition::unreachable && row.error) refine_silence(fault, row);
+    if (condition == Condition::files_gone) refine_missing_files(fault, row);
+    if (condition == Condition::wrong_clock) refine_wrong_clock(fault, row);
+    if (const Rows witnesses = possible_witnesses(); std::ranges::count(witnesses, &row) != 0)
+      fault.risk = witness_risk(witnesses);
+    return fault;
   }
 
   void add_stuck_handler(const NodeStatus::StuckCall& stuck) {
@@ -265,7 +315,7 @@ class ClusterDiagnosis {
         fmt::format("{} is stuck: {}() keeps trapping with {}", name, stuck.handler, stuck.trap),
         {"remove the cause, or ship a release that fixes the handler; the leader's log has the `replay trace` command",
          "to run it again now: " + command(resolve + " --retry")},
-        "nothing while it waits; giving up loses the work of that handler"};
+        risk_of(Condition::stuck)};
     if (stuck.handler == "answered")
       fault.remedies.push_back("or let the caller compensate, although the callee has committed: " +
                                command(resolve + " --abandon"));
@@ -273,33 +323,38 @@ class ClusterDiagnosis {
     faults_.push_back(std::move(fault));
   }
 
-  void add_application_faults(const NodeStatus& status) {
+  void add_stuck_handlers(const NodeStatus::StuckCalls& stuck) {
     constexpr std::size_t max_stuck = 5;
-    const NodeStatus::StuckCalls stuck = status.stuck_calls.value_or(NodeStatus::StuckCalls{});
     for (std::size_t i = 0; i != std::min(stuck.first.size(), max_stuck); ++i) add_stuck_handler(stuck.first[i]);
     if (stuck.count > max_stuck)
       faults_.push_back({"stuck",
                          fmt::format("{} more handlers are stuck", stuck.count - max_stuck),
                          {"one fix may end them all; /status on the admin port lists the first 100"},
                          "nothing while they wait"});
+  }
 
-    for (const std::string& group : status.stopped_links)
-      faults_.push_back(
-          {"stopped_link",
-           fmt::format("the link to {} has stopped, because the groups disagree about their calls", group),
-           {"run the relay's command, `cluster link`, with --resume; it lists those calls"},
-           "nothing without --confirm; calls to that group wait"});
-    for (const std::string& skip : status.skips)
-      faults_.push_back({"skipped",
-                         skip,
-                         {"ship a build that fixes the handler; the members' logs have its backtrace"},
-                         "the skipped invocations have had no effect, and do not run again"});
-    for (const NodeStatus::Ban& ban : status.bans)
-      faults_.push_back(
-          {"banned",
-           ban.description,
-           {"remove the cause of the crash, and then wait, or run: " + command("recover unban " + ban.invocation)},
-           "nothing; but another crash stops the cluster briefly, and doubles the ban"});
+  /// Lists each instance of a condition that follows from the journal.
+  void add_program_faults(Condition condition, const ClusterRow& source) {
+    const NodeStatus& status = source.status;
+    const Fault common = fault_of_member(condition, source);
+    const std::size_t listed = faults_.size();
+    const auto add = [&](std::string description, std::vector<std::string> remedies) {
+      faults_.push_back({common.kind, std::move(description), std::move(remedies), common.risk});
+    };
+
+    if (condition == Condition::stuck) add_stuck_handlers(status.stuck_calls.value_or(NodeStatus::StuckCalls{}));
+    if (condition == Condition::stopped_link)
+      for (const std::string& group : status.stopped_links)
+        add(fmt::format("the link to {} has stopped, because the groups disagree about their calls", group),
+            common.remedies);
+    if (condition == Condition::skipped)
+      for (const std::string& skip : status.skips) add(skip, common.remedies);
+    if (condition == Condition::banned)
+      for (const NodeStatus::Ban& ban : status.bans)
+        add(ban.description,
+            {"remove the cause of the crash, and then wait, or run: " + command("recover unban " + ban.invocation)});
+
+    if (faults_.size() == listed) faults_.push_back(common);
   }
 
   const ClusterReport& cluster_;
@@ -324,7 +379,7 @@ Fault corrupt_journal_fault(const JournalInfo& journal, const std::string& data)
             description,
             {"start or restart the member, which fetches what it lacks from its peers",
              "if it does not start, run: " + next_command("recover journal", data),
-             "if that fails too, replace the member"},
+             "if that fails too, add a new member, and only then remove this one"},
             "nothing, while a majority of the members keeps its data"};
 
   Fault fault{"corrupt_journal",
@@ -345,6 +400,21 @@ std::vector<Fault> diagnose(const ClusterReport& cluster, const std::vector<std:
   return ClusterDiagnosis(cluster, admins).run();
 }
 
+std::vector<std::string> remark_on(const ClusterReport& cluster, const std::vector<std::string>& admins) {
+  std::vector<std::string> notes;
+  for (const ClusterRow& row : cluster.rows) {
+    if (row.conditions.state() == MemberState::catching_up)
+      notes.push_back(fmt::format("{} is {}", member_name(row), state_text(row.conditions)));
+
+    for (const auto& [condition, detail] : row.conditions) {
+      if (row_of(condition).fails(recover_check) || row_of(condition).state != MemberState::serving) continue;
+      notes.push_back(
+          fmt::format("{}: {}; {}", member_name(row), detail, join(remedies_of(condition, row, admins), "; ")));
+    }
+  }
+  return notes;
+}
+
 Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data) {
   if (const Result<void> found = require_journal(disk, data); !found)
     return fail(found.error().code, found.error().message +
@@ -358,12 +428,12 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
     faults.push_back({"not_a_member",
                       fence.error().message,
                       {"to use this host again, add it with a new ID and an empty directory"},
-                      no_risk});
+                      risk_of(Condition::not_a_member)});
   if (fence && *fence)
     faults.push_back({"fenced",
                       "the member is fenced: it " + (*fence)->text(),
                       {"start it, and run: " + admin_command("recover", {"HOST:PORT"})},
-                      no_risk});
+                      "the state that clients saw, if you erase this directory; it may have the only copy"});
 
   const Crash crash = LOCKSTEP_TRY(CrashFile::read(disk, data)).crash;
   if (crash.halts() && !is_skipped(disk, data, crash.invocation.id)) {
@@ -373,7 +443,7 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
                       {"to continue without that invocation, run: " + next_command("recover skip " + id, data),
                        "or start a build that fixes the handler; the log has its backtrace",
                        "or remove an outside cause, and run: " + next_command("recover unfence", data)},
-                      skip_risk});
+                      risk_of(Condition::halted)});
   }
 
   const JournalInfo journal = LOCKSTEP_TRY(inspect_journal(disk, data, InspectDepth::state));

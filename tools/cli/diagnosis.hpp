@@ -15,13 +15,17 @@ namespace lockstep {
 struct Fault {
   std::string kind;  ///< An identifier, such as "fenced".
   std::string description;
-  std::vector<std::string> remedies;  ///< Sentences. A command to run is at the end of its sentence.
-  std::string risk;                   ///< What the fault or a remedy may lose.
+  std::vector<std::string> remedies;       ///< Sentences. A command to run is at the end of its sentence.
+  std::string risk;                        ///< What the fault or a remedy may lose.
+  std::vector<std::string> blockers = {};  ///< What must be put right before a remedy can work.
 };
 
 /// Returns the faults of a running cluster or standalone node, the most serious first. `admins` are the addresses to
 /// put in the suggested commands, and may be empty.
 [[nodiscard]] std::vector<Fault> diagnose(const ClusterReport& cluster, const std::vector<std::string>& admins);
+
+/// Returns one sentence for each condition that is no fault, with its remedy if it has one.
+[[nodiscard]] std::vector<std::string> remark_on(const ClusterReport& cluster, const std::vector<std::string>& admins);
 
 /// Returns the faults that the files of a node show. Reads the whole journal. Fails if `data` is no data directory.
 [[nodiscard]] Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data);

@@ -48,7 +48,9 @@ class MonitoringServer {
     const std::lock_guard lock(mutex_);
     AdminHandlers handlers;
     handlers.metrics = [this] { return prometheus_text(report_.samples()); };
-    handlers.health = [this] { return Health{.not_ready = report_.problem}; };
+    handlers.health = [this] {
+      return report_.problem.empty() ? Symptoms() : Symptoms(Condition::behind, report_.problem);
+    };
     return route_monitoring(handlers, request);
   }
 

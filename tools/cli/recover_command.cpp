@@ -41,12 +41,9 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
   if (const auto denied = std::ranges::find_if(cluster.rows, is_denied); denied != cluster.rows.end())
     return std::unexpected(denied->error.value());
 
-  RecoverReport found{.faults = diagnose(cluster, options.admins), .is_settled = cluster.verdict == ExitCode::success};
-  for (const ClusterRow& row : cluster.rows) {
-    const std::vector<Condition> conditions = conditions_of(row);
-    if (conditions.empty() || needs_operator(conditions.front())) continue;
-    found.notes.push_back(fmt::format("node {} is {}", row.node, state_text(conditions)));
-  }
+  RecoverReport found{.faults = diagnose(cluster, options.admins),
+                      .notes = remark_on(cluster, options.admins),
+                      .is_settled = cluster.verdict == ExitCode::success};
 
   const auto is_member = [](const ClusterRow& row) { return !row.error && !row.status.cluster.peers.empty(); };
   if (cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
@@ -73,19 +70,24 @@ Result<RecoverReport> examine_directory(const std::string& data) {
 void print_recover_text(const RecoverReport& found) {
   for (const Fault& fault : found.faults) {
     fmt::print("fault    {}\n", escape_controls(fault.description));
+    for (const std::string& blocker : fault.blockers)
+      fmt::print("{:<9}{}\n", &blocker == &fault.blockers.front() ? "blocked" : "", escape_controls(blocker));
     for (const std::string& remedy : fault.remedies)
       fmt::print("{:<9}{}\n", &remedy == &fault.remedies.front() ? "remedy" : "", escape_controls(remedy));
     fmt::print("at risk  {}\n\n", fault.risk);
   }
-  for (const std::string& note : found.notes) fmt::print("note     {}\n", note);
+  for (const std::string& note : found.notes) fmt::print("note     {}\n", escape_controls(note));
   if (found.faults.empty() && found.is_settled) fmt::print("OK: nothing needs an operator\n");
 }
 
 void print_recover_json(const RecoverReport& found) {
   nlohmann::json faults = nlohmann::json::array();
   for (const Fault& fault : found.faults)
-    faults.push_back(
-        {{"kind", fault.kind}, {"description", fault.description}, {"remedies", fault.remedies}, {"risk", fault.risk}});
+    faults.push_back({{"kind", fault.kind},
+                      {"description", fault.description},
+                      {"blockers", fault.blockers},
+                      {"remedies", fault.remedies},
+                      {"risk", fault.risk}});
   print_json_line({{"schema", "lockstep.recover/1"}, {"faults", faults}, {"notes", found.notes}});
 }
 

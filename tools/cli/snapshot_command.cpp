@@ -18,6 +18,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/http.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
@@ -26,6 +27,7 @@ namespace {
 
 struct SnapshotTakeOptions {
   std::string admin;  ///< The node's admin address, as HOST:PORT.
+  std::string to;
   int timeout_ms = default_timeout_ms(60'000);
   bool saves_objects = false;
   bool json = false;
@@ -39,6 +41,14 @@ Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::st
   if (!page.is_object() || page.value("schema", "") != schema)
     return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not from a lockstep node", at));
   return page;
+}
+
+void print_snapshot(std::uint64_t batch, const std::string& file, bool json) {
+  if (json) {
+    print_json_line({{"schema", schema}, {"batch", batch}, {"file", file}});
+  } else {
+    fmt::print("{}\n", file);
+  }
 }
 
 /// Requests a snapshot and polls until it completes or the timeout expires.
@@ -65,8 +75,31 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   return page;
 }
 
+/// Has a node whose data directory is gone save its state elsewhere, and polls until it has.
+Result<void> save_elsewhere(const SnapshotTakeOptions& options) {
+  if (options.admin.empty()) return fail(ErrorCode::usage, "--to needs the admin address of one node in --admin");
+  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
+  const std::string path = "/cluster/save?to=" + url_encode(options.to, "-_./");
+
+  while (std::chrono::steady_clock::now() < deadline) {
+    const nlohmann::json page = parse_json(LOCKSTEP_TRY(admin_post(at, path, options.timeout_ms)));
+    if (!page.is_object() || page.value("schema", "") != "lockstep.cluster.save/1")
+      return fail(ErrorCode::unsupported, options.admin + ": this node does not support --to");
+    if (page["outcome"] == "running") continue;
+    if (page["outcome"] != "done")
+      return fail(ErrorCode::usage, fmt::format("{}: {}", options.admin, page.value("message", "")));
+
+    print_snapshot(page.value("batch", std::uint64_t{0}), page.value("file", ""), options.json);
+    return {};
+  }
+  return fail(ErrorCode::incomplete,
+              options.admin + ": the node is still saving its state; do not stop it, and run the command again");
+}
+
 /// Requests a snapshot and waits for it.
 ExitCode snapshot_take_command(SnapshotTakeOptions options) {
+  if (!options.to.empty()) return conclude(save_elsewhere(options));
   if (options.admin.empty()) {
     const auto leader = find_leader_admin({});
     if (!leader) return report(leader.error());
@@ -75,13 +108,8 @@ ExitCode snapshot_take_command(SnapshotTakeOptions options) {
 
   const auto page = take(options);
   if (!page) return report(page.error());
-  const std::string data = page->value("data", "");
-  const std::string path = data + "/" + snapshot_name(page->value("batch", std::uint64_t{0}));
-  if (options.json) {
-    print_json_line({{"schema", schema}, {"batch", page->at("batch")}, {"file", path}});
-  } else {
-    fmt::print("{}\n", path);
-  }
+  const auto batch = page->value("batch", std::uint64_t{0});
+  print_snapshot(batch, page->value("data", "") + "/" + snapshot_name(batch), options.json);
   return ExitCode::success;
 }
 
@@ -119,6 +147,7 @@ void add_snapshot(cli::Command cluster) {
                                   [taken] { return snapshot_take_command(*taken); });
   take.text("ADMIN,--admin", &taken->admin,
             "Admin address of the node (default: the leader of $LOCKSTEP_ADMIN, or of the cluster of `dev`)");
+  take.text("--to", &taken->to, "Directory on the node's host in which to save it, if the data directory is gone");
   take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
   take.flag("--save-objects", &taken->saves_objects,
             "Save all hosted objects first, so that the next release can read the snapshot");

@@ -366,8 +366,8 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
     (command.is_query() ? metrics_.queries_total : metrics_.requests_total).add();
   } else {
     session.transaction.reset();
-    reply_now(connection, admission == Admission::disk_full     ? shortage_reply(disk_full_text, "was not executed")
-                          : admission == Admission::memory_full ? shortage_reply(memory_full_text, "was not executed")
+    reply_now(connection, admission == Admission::disk_full     ? shortage_reply(disk_full_text(), "was not executed")
+                          : admission == Admission::memory_full ? shortage_reply(memory_full_text(), "was not executed")
                                                                 : rejection_reply(rejection(admission)));
   }
   return Then::more;
@@ -408,7 +408,7 @@ Codec::Answered RespCodec::interrupt(Connection& connection, Interruption why) {
   std::string& output = outbox_.open(connection);
   for (RespSession& session = session_of(connection); session.count != 0; session.pop())
     output.append(session.front().replied ? session.front().early
-                                          : shortage_reply(disk_full_text, "may still be executed later"));
+                                          : shortage_reply(disk_full_text(), "may still be executed later"));
   return {connection.requests.count()};
 }
 
@@ -476,7 +476,8 @@ std::string RespCodec::rejection_reply(wire::WireError error) {
   // A Redis replica rejects writes with READONLY. Use that error here, because it makes clients look for the leader.
   std::string_view code = error == wire::WireError::not_leader ? "READONLY" : "ERR";
   if (error == wire::WireError::forbidden) code = "NOPERM";
-  return fmt::format("-{} {}\r\n", code, rejection_text(error));
+  return fmt::format("-{} {}\r\n", code,
+                     error == wire::WireError::not_leader ? intake_.not_leader_text() : rejection_text(error));
 }
 
 detail::CodecFactory resp::serve(const resp::Application& application) {

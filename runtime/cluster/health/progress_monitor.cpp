@@ -21,6 +21,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   was_settled_ = status.settled;
   if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
     followed_term_ = status.term;
+    followed_since_ms_ = context_.state.now_ms();
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
   }
   losses_.update();
@@ -33,6 +34,27 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   losses_.store();
   watch_executors();
   return choose_successor();
+}
+
+MemberHealth ProgressMonitor::health() const {
+  MemberHealth health{.problem = problem_,
+                      .has_lost_batches = losses_.has_lost_batches(),
+                      .expires_ms = context_.state.now_ms() + 2 * options_.election_ms,
+                      .wrong_clocks = wrong_clocks_,
+                      .behind = behind_,
+                      .is_stalled = own_.has(ProgressBody::is_stalled),
+                      .resumed_after_index = losses_.resumed_after_index(),
+                      .is_unlisted = !context_.engine.membership().empty()};
+
+  for (const consensus::Member& member : context_.engine.membership()) {
+    if (member.id == context_.self) {
+      health.is_unlisted = false;
+      health.is_learner = member.role != consensus::MemberRole::voter;
+    } else if (!context_.peers.is_connected(member.id)) {
+      health.disconnected_peer = member.id;
+    }
+  }
+  return health;
 }
 
 void ProgressMonitor::measure() {
@@ -142,12 +164,13 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = context_.engine.status();
   problem_ = find_problem();
   std::uint32_t flags = 0;
-  if (!status.recovering && !context_.is_log_only && !is_clock_off) flags |= ProgressBody::can_lead;
+  const bool has_usable_state = !context_.is_log_only && !context_.has_corrupt_memory;
+  if (!status.recovering && has_usable_state && !is_clock_off) flags |= ProgressBody::can_lead;
   if (!status.recovering && context_.writer.hard_state().recovery_state == RecoveryState::normal)
     flags |= ProgressBody::can_vote;
   if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
-  if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
+  if (problem_.detail.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
   if (losses_.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
   if (options_.is_memory_full()) flags |= ProgressBody::is_memory_full;
   own_.user_reply_kib = options_.user_reply_kib();
@@ -162,23 +185,38 @@ std::string_view ProgressMonitor::find_stall() const {
                                                                                      : "";
 }
 
-std::string_view ProgressMonitor::find_problem() const {
+MemberProblem ProgressMonitor::find_problem() const {
+  using enum Condition;
   const consensus::Status& status = context_.engine.status();
-  if (losses_.has_lost_batches()) return "the node has lost acknowledged batches";
-  if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
-  if (losses_.may_be_erased()) return "the node is waiting for all initial members to connect";
+  if (losses_.has_lost_batches()) return {recovering, "the node has lost acknowledged batches"};
+  if (const std::string_view stall = find_stall(); !stall.empty()) return {stalled, stall};
+  if (losses_.may_be_erased()) return {recovering, "the node is waiting for all initial members to connect"};
   if (status.recovering && status.leader == 0 &&
       context_.writer.hard_state().recovery_state == RecoveryState::lost_unsynced)
-    return "the node may have lost unsynced batches, and waits for a leader or for all members";
-  if (status.recovering) return "the node has not caught up with a leader";
-  if (status.role != consensus::Role::leader) {
-    const ProgressBody* const leader = recent_report(status.leader);
-    if (leader == nullptr || !leader->has(ProgressBody::is_confirmed_leader)) return "no working leader is known";
-    return leader->has(ProgressBody::receiver_is_behind) ? behind_problem : "";
-  }
+    return {recovering, "the node may have lost unsynced batches, and waits for a leader or for all members"};
+  if (status.recovering) return {recovering, "the node has not caught up with a leader"};
+  if (status.role != consensus::Role::leader) return find_follower_problem();
+
   if (2 * (working_followers().size() + 1) <= consensus::voter_count(context_.engine.membership()))
-    return "the leader has not heard from a quorum of working voters recently";
-  return status.settled ? "" : "the new leader has not yet applied its first log entry";
+    return {no_leader, "the leader has not heard from a quorum of working voters recently"};
+  if (!status.settled) return {no_leader, "the new leader has not yet applied its first log entry"};
+  return {};
+}
+
+MemberProblem ProgressMonitor::find_follower_problem() const {
+  const ProgressBody* const leader = recent_report(context_.engine.status().leader);
+  if (leader == nullptr || !leader->has(ProgressBody::is_confirmed_leader))
+    return {Condition::no_leader, "no working leader is known"};
+  if (!leader->has(ProgressBody::receiver_is_behind)) return {};
+
+  const bool has_new_leader = context_.state.now_ms() < followed_since_ms_ + stall_limit_ms;
+  return {Condition::behind, has_new_leader ? "the leader has not yet seen this member catch up" : behind_problem};
+}
+
+/// The match index is 0 until the follower has answered in this term.
+bool ProgressMonitor::has_caught_up(consensus::NodeId peer) const {
+  const consensus::Index stored = context_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
+  return stored != 0 && !commits_.empty() && stored >= commits_.front().index;
 }
 
 /// Returns the peer's report if it is recent and names this member's term and leader, or else null.
@@ -248,7 +286,8 @@ void ProgressMonitor::send_report(consensus::NodeId peer) {
   own_.execution_ms = execution_.recent_ms();
   own_.acknowledged = losses_.acknowledged();
   ProgressBody report = own_;
-  if (health().is_behind(peer)) report.flags |= ProgressBody::receiver_is_behind;
+  if (context_.engine.status().role == consensus::Role::leader && !has_caught_up(peer))
+    report.flags |= ProgressBody::receiver_is_behind;
   context_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
 }
 

@@ -12,6 +12,7 @@
 ///   If all members are equally slow, the leader stays.
 /// * A follower is *behind* if it has not stored a batch that was committed 2 s ago, or two election timeouts if that
 ///   is longer. Writes would stop for as long if the quorum needed it. The leader decides this, and tells the follower.
+///   Until the follower has answered in the leader's term, it counts as behind.
 /// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
 /// * Every member executes every request, so a leader rejects requests while the memory of any working voter is full.
 /// * If the executors hold output for a sync, each sync is reported at once. The leader derives BatchPool::synced().
@@ -29,6 +30,7 @@
 
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
+#include "runtime/core/conditions.hpp"
 #include "runtime/core/stall_timer.hpp"
 
 namespace lockstep::cluster {
@@ -48,14 +50,23 @@ struct ProgressOptions {
   std::function<std::uint32_t()> user_reply_kib = [] { return std::uint32_t{0}; };
 };
 
+/// Why a member does not count toward a quorum. It has no problem if `detail`, a string literal, is empty.
+struct MemberProblem {
+  Condition condition = Condition::behind;
+  std::string_view detail = {};
+};
+
 struct MemberHealth {
-  std::string_view problem = "the node is starting";  ///< Why the member is unhealthy, or empty. A string literal.
+  MemberProblem problem = {Condition::replaying, "the node is starting"};
   bool has_lost_batches = false;
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
   std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
   std::bitset<64> behind = {};        ///< On a leader, bit N is set if node N is behind.
   bool is_stalled = false;            ///< The disk or the executors make no progress.
   consensus::Index resumed_after_index = 0;  ///< See LossDetector.
+  bool is_unlisted = false;                  ///< This node knows a membership, and is not in it.
+  bool is_learner = false;
+  consensus::NodeId disconnected_peer = 0;  ///< Any member to which this one has no connection, or 0.
 
   [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
     return peer < wrong_clocks.size() && wrong_clocks[peer];
@@ -74,15 +85,7 @@ class ProgressMonitor {
   /// Measures this member's progress and sends a report if one is due. Returns the member to which this leader should
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
-  [[nodiscard]] MemberHealth health() const {
-    return {problem_,
-            losses_.has_lost_batches(),
-            context_.state.now_ms() + 2 * options_.election_ms,
-            wrong_clocks_,
-            behind_,
-            own_.has(ProgressBody::is_stalled),
-            losses_.resumed_after_index()};
-  }
+  [[nodiscard]] MemberHealth health() const;
   /// Returns true if the peer has recently reported ProgressBody::can_vote.
   [[nodiscard]] bool can_vote(consensus::NodeId peer) const;
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
@@ -113,7 +116,9 @@ class ProgressMonitor {
   [[nodiscard]] consensus::Index synced_by_quorum() const;
   [[nodiscard]] bool update_verdict(bool is_clock_off);
   [[nodiscard]] std::string_view find_stall() const;
-  [[nodiscard]] std::string_view find_problem() const;
+  [[nodiscard]] MemberProblem find_problem() const;
+  [[nodiscard]] MemberProblem find_follower_problem() const;
+  [[nodiscard]] bool has_caught_up(consensus::NodeId peer) const;
   [[nodiscard]] const ProgressBody* recent_report(consensus::NodeId peer) const;
   [[nodiscard]] std::vector<consensus::NodeId> working_followers() const;
   [[nodiscard]] std::vector<consensus::NodeId> faster_candidates(std::uint64_t own_ms) const;
@@ -139,8 +144,9 @@ class ProgressMonitor {
   bool has_new_report_ = false;
   bool was_settled_ = false;
   consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.
+  std::uint64_t followed_since_ms_ = 0;
   ProgressBody own_;
-  std::string_view problem_ = MemberHealth{}.problem;
+  MemberProblem problem_ = MemberHealth{}.problem;
   std::uint64_t next_report_ms_ = 0;
   std::uint64_t step_down_at_ms_ = 0;  ///< When this slow leader next tries to transfer leadership, or 0.
   std::size_t transfers_ = 0;          ///< Leadership transfers tried since this leader became slow.

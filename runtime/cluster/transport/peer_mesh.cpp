@@ -206,8 +206,15 @@ bool PeerMesh::has_work() {
     if (peer.connection == nullptr && dials(peer) && dial_due_ns(peer) <= now_ns_) dial(peer);
 }
 
+void PeerMesh::disconnect() {
+  is_disconnected_ = true;
+  while (!unauthenticated_.empty()) drop(*unauthenticated_.back(), "");
+  for (Peer& peer : peers_)
+    if (peer.connection != nullptr) drop(*peer.connection, "");
+}
+
 bool PeerMesh::dials(const Peer& peer) const {
-  return !peer.is_non_member && (peer.address.node > self_.hello.node || dials_all_);
+  return !is_disconnected_ && !peer.is_non_member && (peer.address.node > self_.hello.node || dials_all_);
 }
 
 std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
@@ -237,6 +244,8 @@ void PeerMesh::dial(Peer& peer) {
 }
 
 [[gnu::noinline]] void PeerMesh::accept(io::ConnectionId id) {
+  if (is_disconnected_) return network_.close(id);
+
   while (unauthenticated_.size() >= max_unauthenticated) {
     std::vector<SlotHolder> holders;
     for (const auto& each : unauthenticated_) holders.push_back(each->usage);

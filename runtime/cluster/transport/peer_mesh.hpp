@@ -137,6 +137,9 @@ class PeerMesh {
 
   /// Replaces the peer set. Must not be called from a PeerHandler.
   void set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed);
+  /// Closes all connections, and opens no further one. The peers then treat this member as down. Must not be called
+  /// from a PeerHandler.
+  void disconnect();
   /// Facts about this node that decide which peers it connects to, and what it reports in later handshakes.
   struct State {
     bool is_empty = false;
@@ -260,6 +263,7 @@ class PeerMesh {
   bool has_output_ = false;
   std::uint64_t accepted_ = 0;
   bool dials_all_ = false;
+  bool is_disconnected_ = false;
   std::vector<Peer> peers_;
   std::vector<RemovedPeer> removed_;
   LoggedFault logged_unauthenticated_;

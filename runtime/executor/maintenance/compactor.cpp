@@ -14,6 +14,7 @@
 #include "lockstep/detail/timers.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
+#include "runtime/executor/maintenance/corruption_alarm.hpp"
 
 namespace lockstep {
 namespace {
@@ -223,14 +224,10 @@ Result<CompactionReceipt> Compactor::compact(const Actor& actor, const Candidate
 
 /// Logs ever fewer failures, because an actor can fail in every batch.
 void Compactor::report_failure(const Actor& actor, const Error& error) {
-  if (error.code == ErrorCode::corrupt && aborts_at_corruption_) {
-    log(LogLevel::error, "executor",
-        "cannot compact {}/{}: {}; the node aborts, and rebuilds its state when it restarts", actor.type->name,
-        detail::PrintedKey(actor.address()).view(), error.message);
-    std::abort();
-  }
+  if (error.code == ErrorCode::corrupt && alarm_ != nullptr && alarm_->raise(actor.type->id)) has_raised_alarm_ = true;
+
   failures_ += 1;
-  if (!std::has_single_bit(failures_)) return;
+  if (!std::has_single_bit(failures_) && !has_raised_alarm_) return;
   log(LogLevel::error, "executor", "cannot compact {}/{}: {}", actor.type->name,
       detail::PrintedKey(actor.address()).view(), error.message);
 }

@@ -33,6 +33,8 @@ class ActorHost;
 class DeliveryObserver;
 struct BatchHeader;
 
+class CorruptionAlarm;
+
 class Compactor {
  public:
   /// The most live bytes of an actor that is compacted without a request.
@@ -59,10 +61,10 @@ class Compactor {
   /// Compacts the due actors. Call after the stopped actors are removed, and before the state is hashed.
   void end_batch(const BatchHeader& batch, std::span<const std::byte> records, DeliveryObserver* observer);
 
-  /// Makes the process abort if a due actor is corrupt. A standalone node calls this when it starts to serve. It would
-  /// otherwise record hashes without a compaction that its next replay makes. Does nothing if the replay at startup has
-  /// failed to compact too, because a restart then repairs nothing.
-  void abort_at_corruption() { aborts_at_corruption_ = failures_ == 0; }
+  /// Sets the alarm to raise if a due actor is corrupt. It must outlive the compactor.
+  void report_corruption_to(CorruptionAlarm& alarm) { alarm_ = &alarm; }
+  /// If true, the batch must not finish: its hashes would lack a compaction that the peers and a replay make.
+  [[nodiscard]] bool has_raised_alarm() const { return has_raised_alarm_; }
 
   /// Returns the result of a record, if it is one of the last 256 that this executor has run.
   [[nodiscard]] std::optional<CompactionReceipt> find_receipt(std::uint64_t attempt) const;
@@ -89,7 +91,8 @@ class Compactor {
   std::map<Address, Candidate> candidates_;
   std::unique_ptr<Copier> copier_;  // Null until the first compaction.
   std::uint64_t failures_ = 0;
-  bool aborts_at_corruption_ = false;
+  CorruptionAlarm* alarm_ = nullptr;
+  bool has_raised_alarm_ = false;
   mutable std::mutex receipts_mutex_;
   std::vector<CompactionReceipt> receipts_;
 };

@@ -6,11 +6,14 @@
 
 #include "base/log.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
+#include "runtime/executor/maintenance/compactor.hpp"
 
 namespace lockstep {
 
-void Scrubber::start(bool exposes_corruption) {
-  if (exposes_corruption) sessions_.expose_corruption();
+void Scrubber::start(CorruptionAlarm& alarm) {
+  alarm_ = &alarm;
+  sessions_.report_corruption_to(alarm);
+  host_.actors().compactor().report_corruption_to(alarm);
   collapser_.emplace(host_.actors());
   next_step_ns_ = 0;
 }
@@ -61,28 +64,66 @@ bool Scrubber::find_next_page() {
 
 void Scrubber::report() {
   constexpr std::uint64_t max_logged_pages = 10;
-  if (sessions_.exposes_corruption()) finding_ = next_;
-  if (++found_in_pass_ <= corrupt_pages_.value()) return;
-  corrupt_pages_.set(found_in_pass_);
-  if (found_in_pass_ > max_logged_pages) return;
   const Address actor = shard_at(next_).memory.owner_of(next_.arena);
+  const bool is_new = !alarm_->is_raised();
+  const bool stops_node = alarm_->raise(actor.type);
+  if (stops_node) finding_ = next_;
+
+  ++found_in_pass_;
+  const bool is_most_so_far = found_in_pass_ > corrupt_pages_.value();
+  if (is_most_so_far) corrupt_pages_.set(found_in_pass_);
+  if (!(stops_node && is_new) && (!is_most_so_far || found_in_pass_ > max_logged_pages)) return;
+
   log(LogLevel::error, "executor",
-      "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
-      "`verify --checked` to find a faulty handler, and test the host's memory if there is none",
+      "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}",
       application_.actor(actor.type)->name, detail::PrintedKey(actor).view(), next_.page * page_bytes,
-      sessions_.corruption_remedy());
+      stops_node ? "this node answers nothing more from that state" : "run `verify --checked` to find the handler");
 }
 
 void Scrubber::before_checkpoint() {
+  if (alarm_ == nullptr || !alarm_->is_exposed()) return;
+  sessions_.expose_corruption();
+
+  // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted.
   const std::optional<Place> place = std::exchange(finding_, std::nullopt);
-  // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted. In that case
-  // do nothing: the next scan finds the page again.
   if (!place || !exists(*place)) return;
+
   ShardMemory& memory = shard_at(*place).memory;
   memory.digest();
-  if (memory.is_intact(place->arena, place->page)) return;
-  if (host_.recorder() != nullptr) host_.recorder()->record_corrupt_page(memory.owner_of(place->arena), place->page);
-  memory.rehash(place->arena, place->page);
+  if (!memory.is_intact(place->arena, place->page)) rehash_page(*place);
+}
+
+bool Scrubber::has_corrupt_actor(std::uint32_t type) {
+  return !find_corrupt_pages(type).empty();
+}
+
+void Scrubber::rehash(std::uint32_t type) {
+  for (const Place& place : find_corrupt_pages(type)) rehash_page(place);
+}
+
+std::vector<Scrubber::Place> Scrubber::find_corrupt_pages(std::uint32_t type) {
+  std::vector<Place> found;
+  for (std::size_t shard = 0; shard < host_.actors().owned().size(); ++shard) {
+    ShardMemory& memory = shard_at({shard}).memory;
+    memory.digest();
+
+    for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
+      if (memory.is_stored(arena) || memory.short_owner_of(arena).type != type) continue;
+      // The size in the header may be corrupt too.
+      const std::size_t bytes = std::min(memory.image(arena).size(), memory.buffer_of(arena).bytes().size());
+      for (std::uint64_t page = 0; page < page_count(bytes); ++page)
+        if (!memory.is_intact(arena, page)) found.push_back({shard, arena, page});
+    }
+  }
+  return found;
+}
+
+void Scrubber::rehash_page(const Place& place) {
+  ShardMemory& memory = shard_at(place).memory;
+  if (memory.image(place.arena).size() > memory.buffer_of(place.arena).bytes().size()) return;
+
+  if (host_.recorder() != nullptr) host_.recorder()->record_corrupt_page(memory.owner_of(place.arena), place.page);
+  memory.rehash(place.arena, place.page);
 }
 
 }  // namespace lockstep

@@ -5,10 +5,9 @@
 /// as a flipped bit. It compares each page with its checksum, at up to 25 MiB/s, and pauses for a second after each
 /// full scan.
 ///
-/// A corrupt page is logged and counted. A cluster member also includes the corrupt contents in its next state hash, so
-/// that the comparison with its peers detects the fault. A standalone node leaves its hashes unchanged, so that they
-/// still match the correct state that a restart rebuilds. The scrubber never changes the state, or the hash of an
-/// intact page.
+/// A corrupt page is logged and counted, and raises the CorruptionAlarm. The hashes stay as they are, so that they
+/// still match the state that a replay rebuilds, unless that alarm is exposed. The scrubber never changes the state, or
+/// the hash of an intact page.
 ///
 /// After a live upgrade, the steps before the first scan run a PageCollapser.
 ///
@@ -16,9 +15,11 @@
 
 #include <cstdint>
 #include <optional>
+#include <vector>
 
 #include "base/metrics.hpp"
 #include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/maintenance/corruption_alarm.hpp"
 #include "runtime/executor/maintenance/page_collapser.hpp"
 #include "runtime/executor/sessions/session_table.hpp"
 
@@ -29,17 +30,20 @@ class Scrubber {
   Scrubber(const Application& application, ActorHost& host, SessionTable& sessions)
       : application_(application), host_(host), sessions_(sessions) {}
 
-  /// Starts the periodic scan for corrupt pages, which is off by default. If `exposes_corruption`, a corrupt page or
-  /// stored reply changes the next state hash.
-  void start(bool exposes_corruption);
+  /// Starts the periodic scan for corrupt pages, which is off by default. `alarm` must outlive the executor.
+  void start(CorruptionAlarm& alarm);
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
   /// Checks the next few pages of actor memory against their checksums, and publishes the use of the reply store.
   /// Also releases the memory of freed hosted objects.
   void step(std::int64_t now_ns);
-  /// Rehashes the last corrupt page found, if corruption is exposed. The state hash then differs from that of the
+  /// Rehashes the last corrupt page found, if the alarm is exposed. The state hash then differs from that of the
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.
   void before_checkpoint();
+  /// Checks all actors of a type at once.
+  [[nodiscard]] bool has_corrupt_actor(std::uint32_t type);
+  /// Makes the hashes of all actors of a type cover their present contents.
+  void rehash(std::uint32_t type);
 
   /// Returns the highest number of corrupt pages that one full scan has found, plus the number of corrupt
   /// stored replies, which are checked when they are used or saved. Thread-safe.
@@ -58,10 +62,13 @@ class Scrubber {
   [[nodiscard]] bool exists(const Place& place) const;
   [[nodiscard]] bool find_next_page();
   void report();
+  [[nodiscard]] std::vector<Place> find_corrupt_pages(std::uint32_t type);
+  void rehash_page(const Place& place);
 
   const Application& application_;
   ActorHost& host_;
   SessionTable& sessions_;
+  CorruptionAlarm* alarm_ = nullptr;
   std::int64_t next_step_ns_ = INT64_MAX;
   std::optional<PageCollapser> collapser_;
   Place next_;

@@ -13,6 +13,7 @@
 #include "runtime/core/placement.hpp"
 #include "runtime/core/principals.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
+#include "runtime/executor/maintenance/corruption_alarm.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
@@ -665,12 +666,18 @@ const EffectHeader* SessionTable::load(StoredReply& stored, EffectStage& stage) 
 
 void SessionTable::note_corrupt(const StoredReply& stored, const EffectHeader& reply) {
   if (recorder_ != nullptr) recorder_->record_corrupt_reply(stored.seq, reply);
-  if (exposes_corruption_) digests_[stored.shard] += 1;
+  corrupt_shard_ = stored.shard;
+  if (alarm_ != nullptr) alarm_->raise(CorruptionAlarm::stored_reply);
+
   corrupt_replies_.add();
   if (corrupt_replies() > 10) return;
   log(LogLevel::error, "executor",
-      "the stored reply to request {} of session {} does not match its checksum; {}; test the host's memory",
-      stored.request, stored.requester.bits(), corruption_remedy());
+      "the stored reply to request {} of session {} does not match its checksum; test the host's memory",
+      stored.request, stored.requester.bits());
+}
+
+void SessionTable::expose_corruption() {
+  if (const auto shard = std::exchange(corrupt_shard_, std::nullopt)) digests_[*shard] += 1;
 }
 
 // Snapshots.

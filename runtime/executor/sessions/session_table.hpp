@@ -49,6 +49,7 @@
 
 namespace lockstep {
 
+class CorruptionAlarm;
 class EvidenceRecorder;
 
 /// The record of one request. It takes one ReplyChunk.
@@ -214,16 +215,12 @@ class SessionTable {
 
   /// Returns the number of stored replies that did not match their checksums. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_replies() const { return corrupt_replies_.value(); }
-  /// Makes a corrupt reply change its shard's digest, so that the other members of a cluster notice it.
-  void expose_corruption() { exposes_corruption_ = true; }
-  [[nodiscard]] bool exposes_corruption() const { return exposes_corruption_; }
+  /// Sets the alarm that a corrupt reply raises. It must outlive the table.
+  void report_corruption_to(CorruptionAlarm& alarm) { alarm_ = &alarm; }
+  /// Makes the last corrupt reply change its shard's digest, so that the other members of a cluster notice it.
+  void expose_corruption();
   /// Sets the recorder of corrupt replies, which may be null.
   void record_to(EvidenceRecorder* recorder) { recorder_ = recorder; }
-  /// Returns the end of a log line about corrupt memory.
-  [[nodiscard]] const char* corruption_remedy() const {
-    return exposes_corruption_ ? "this member will diverge at the next checkpoint"
-                               : "restart the node to rebuild its state";
-  }
 
  private:
   using Keys = std::deque<StoredReply*>;  // In the order in which they expire.
@@ -300,7 +297,8 @@ class SessionTable {
   std::int64_t next_usage_ns_ = INT64_MIN;
 
   Counter corrupt_replies_;
-  bool exposes_corruption_ = false;
+  std::optional<std::uint32_t> corrupt_shard_;
+  CorruptionAlarm* alarm_ = nullptr;
   EvidenceRecorder* recorder_ = nullptr;
   AuditPacer audits_;
   std::vector<std::uint64_t> audited_digests_;  // Scratch space.

@@ -286,20 +286,25 @@ TEST_CASE("a reply that does not fit the cache is sent once and its request neve
   CHECK(one.handled(1) == request + 2);
 }
 
-TEST_CASE("a corrupt stored reply is never sent, and changes the hash of a cluster member") {
-  for (const bool is_member : {false, true}) {
+TEST_CASE("a corrupt stored reply is never sent, raises the alarm, and changes the hash once that is exposed") {
+  for (const bool is_exposed : {false, true}) {
+    CorruptionAlarm alarm;
     Fixture one;
     one.submit(1, Op::reply);
     const Digest before = one.run.replica.end().root;
     for (const auto& executor : one.run.replica.all_executors()) {
-      executor->scrubber().start(is_member);
+      executor->scrubber().start(alarm);
       for (StoredReply* const stored : executor->sessions().find(one.session)->replies)
         (stored->length > StoredReply::inline_bytes ? stored->chunks->data[9] : stored->payload[9]) ^= std::byte{1};
     }
     const Response retry = one.submit(1, Op::reply);
     CHECK(retry.is(WireError::reply_lost));
     CHECK(retry.payload.empty());
-    CHECK((one.run.replica.end().root != before) == is_member);
+    CHECK(alarm.is_raised());
+
+    if (is_exposed) alarm.expose();
+    for (const auto& executor : one.run.replica.all_executors()) executor->scrubber().before_checkpoint();
+    CHECK((one.run.replica.end().root != before) == is_exposed);
     CHECK(one.handled(1) == 3);
   }
 }

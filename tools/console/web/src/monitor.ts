@@ -3,7 +3,7 @@
 import { get, run } from "./api";
 import { valueText } from "./components";
 import { type Metrics, parseMetrics } from "./metrics";
-import type { ClusterStatus, HashList, Info } from "./types";
+import type { ClusterStatus, Condition, HashList, Info } from "./types";
 
 export const windowS = 180;
 
@@ -33,11 +33,13 @@ async function standaloneStatus(signal: AbortSignal): Promise<ClusterStatus> {
     (response) => response.json(),
     () => undefined,
   ); // A recovering node has none.
+  const conditions: Condition[] = status.conditions;
   const member = {
     node: 0,
     admin: "",
     role: "standalone",
-    notes: [],
+    notes: conditions.map(({ detail }) => detail),
+    conditions,
     applied_batch: status.batch_executed,
     build: status.cluster.build,
     metrics,

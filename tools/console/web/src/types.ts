@@ -39,11 +39,18 @@ export interface Verification {
   reason?: string;
 }
 
+/** A row of docs/reference/faults.md#conditions that holds. `alert` is empty if the condition raises none. */
+export interface Condition {
+  name: string;
+  detail: string;
+  alert: string;
+}
 export interface Member {
   node: number;
   admin: string;
   role: string;
   notes: string[];
+  conditions: Condition[];
   error?: string;
   term?: number;
   lag?: number;

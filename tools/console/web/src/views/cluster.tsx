@@ -256,6 +256,13 @@ function LiveCluster({ info }: { info: Info }) {
     return member ? nodeName(member) : source;
   };
   const missing = status.members.filter(({ admin, error }) => admin && error).length;
+  const impaired = status.members.filter(({ error, conditions }) => !error && conditions.some(({ alert }) => alert));
+  const advice = impaired.length > 0 && (
+    <>
+      {" "}
+      See the notes on {impaired.map(nodeName).join(" and ")}, and run <code>lockstep recover</code>.
+    </>
+  );
   const isAlone = info.mode === "member" && info.replicas.length === 0;
   return (
     <>
@@ -271,16 +278,17 @@ function LiveCluster({ info }: { info: Info }) {
             </span>
           </Notice>
         ) : status.alerts.length > 0 ? null : info.mode === "standalone" ? (
-          <Notice kind="good">
+          <Notice kind={advice ? "warning" : "good"}>
             <span>
-              <b>Ready.</b> This node has no replicas.
+              <b>Ready.</b> This node has no replicas.{advice}
             </span>
           </Notice>
         ) : (
-          <Notice kind={missing ? "warning" : "good"}>
+          <Notice kind={missing || advice ? "warning" : "good"}>
             <span>
-              <b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.
+              <b>{missing || advice ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.
               {missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}
+              {advice}
             </span>
           </Notice>
         ))}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/state_rescue.hpp"
+
+#include <fmt/format.h>
+
+#include <chrono>
+#include <filesystem>
+#include <nlohmann/json.hpp>
+#include <thread>
+
+#include "base/json_text.hpp"
+#include "base/log.hpp"
+#include "journal/snapshot/snapshots.hpp"
+
+namespace lockstep {
+
+std::string StateRescue::handle_request(const std::map<std::string, std::string>& parameters) {
+  nlohmann::json page{{"schema", "lockstep.cluster.save/1"}, {"outcome", "running"}};
+  const auto reject = [&](const std::string& message) {
+    page.update({{"outcome", "rejected"}, {"message", message}});
+    return json_text(page);
+  };
+
+  const auto to = parameters.find("to");
+  if (parameters.size() != 1 || to == parameters.end() || to->second.empty() || to->second.contains('\0'))
+    return reject("save takes to=DIRECTORY");
+  if (!replicator_.has_withdrawn()) return reject("the node still has its data directory; remove --to");
+  if (state_.fence()) return reject("the member is fenced, so it has no state in memory");
+
+  const std::lock_guard lock(mutex_);
+  if (!task_.valid()) {
+    target_ = to->second;
+    task_ = std::async(std::launch::async, &StateRescue::save, this, target_);
+  }
+  if (task_.wait_for(std::chrono::milliseconds(100)) != std::future_status::ready) return json_text(page);
+
+  const Result<std::uint64_t> batch = task_.get();
+  if (target_ != to->second) return json_text(page);
+  if (!batch) return reject(batch.error().message);
+
+  std::error_code ignored;
+  const std::string file = std::filesystem::absolute(target_, ignored) / snapshot_name(*batch);
+  page.update({{"outcome", "done"}, {"batch", *batch}, {"file", file}});
+  return json_text(page);
+}
+
+void StateRescue::finish() {
+  const std::lock_guard lock(mutex_);
+  if (task_.valid()) task_.wait();
+}
+
+/// The replicator commits nothing more, so the executors are idle once they have finished and stopped their queries.
+Result<std::uint64_t> StateRescue::save(const std::string& to) {
+  Execution& execution = state_.execution();
+  const auto is_idle = [&] {
+    return execution.pool().executed_by_all() == execution.pool().committed().read() &&
+           execution.have_queries_stopped();
+  };
+
+  execution.hold_queries(true);
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(30);
+  while (!is_idle() && std::chrono::steady_clock::now() < deadline) {
+    wake_executors_();
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+
+  Result<std::uint64_t> batch = fail(ErrorCode::incomplete, "the executors are still busy; run the command again");
+  if (is_idle()) batch = state_.save_to(to);
+  execution.hold_queries(false);
+  wake_executors_();
+
+  if (batch) log(LogLevel::info, "node", "saved the state after batch {} in {}", *batch, to);
+  return batch;
+}
+
+}  // namespace lockstep

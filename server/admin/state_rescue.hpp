@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Saves the state of a node whose files are gone, as a snapshot in another directory. It serves POST
+/// /cluster/save?to=DIRECTORY, for `cluster snapshot --to`. The same request starts a save and polls it. Thread-safe.
+
+#include <functional>
+#include <future>
+#include <map>
+#include <mutex>
+#include <string>
+#include <utility>
+
+#include "runtime/cluster/replicator.hpp"
+#include "server/startup/state_machine.hpp"
+
+namespace lockstep {
+
+class StateRescue {
+ public:
+  /// `wake_executors` must be thread-safe. All references must outlive this object.
+  StateRescue(StateMachine& state, const cluster::Replicator& replicator, std::function<void()> wake_executors)
+      : state_(state), replicator_(replicator), wake_executors_(std::move(wake_executors)) {}
+
+  /// Returns JSON whose `outcome` is "running", "done" or "rejected".
+  [[nodiscard]] std::string handle_request(const std::map<std::string, std::string>& parameters);
+  /// Waits for a running save. Call before the executors stop.
+  void finish();
+
+ private:
+  [[nodiscard]] Result<std::uint64_t> save(const std::string& to);
+
+  StateMachine& state_;
+  const cluster::Replicator& replicator_;
+  std::function<void()> wake_executors_;
+
+  std::mutex mutex_;  // Guards the fields below.
+  std::string target_;
+  std::future<Result<std::uint64_t>> task_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/host/directory_watcher.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/snapshot/snapshots.hpp"
+
+namespace lockstep {
+
+DirectoryWatcher::DirectoryWatcher(Disk& disk, std::string directory, const SegmentMarks& segments)
+    : disk_(disk), directory_(std::move(directory)), segments_(segments) {
+  check();
+}
+
+void DirectoryWatcher::poll(std::int64_t now_ns) {
+  if (now_ns < next_check_ns_.load(std::memory_order_relaxed)) return;
+
+  next_check_ns_.store(now_ns + interval_ns, std::memory_order_relaxed);
+  check();
+}
+
+bool DirectoryWatcher::check() {
+  const std::lock_guard lock(mutex_);
+  if (are_files_gone()) return true;
+
+  evidence_ = find_evidence();
+  if (evidence_.empty()) return false;
+
+  are_files_gone_.store(true, std::memory_order_release);
+  log(LogLevel::error, "node",
+      "{}: {}, so this node acknowledges nothing more; its memory may hold the only copy of the state, so do not stop "
+      "it, and run `lockstep recover`",
+      directory_, evidence_);
+  return true;
+}
+
+std::string DirectoryWatcher::find_evidence() {
+  if (const Fate fate = fate_of(""); fate != Fate::present)
+    return fate == Fate::deleted ? "the data directory was deleted or moved"
+                                 : "the data directory was replaced or unmounted";
+  if (const Fate fate = fate_of(hard_state_name); fate != Fate::present)
+    return fmt::format("the file {} was {}", hard_state_name, fate == Fate::deleted ? "deleted" : "replaced");
+
+  // A file exists before the hard state lists it, so read the hard state first.
+  const Result<HardState> state = load_hard_state(disk_, directory_);
+  const Result<std::vector<std::string>> names = disk_.list(directory_);
+  if (!state || !names) return {};
+
+  find_missing_snapshot(*state, *names);
+  return find_lost_segment(*state, *names);
+}
+
+std::string DirectoryWatcher::find_lost_segment(const HardState& state, const std::vector<std::string>& names) {
+  // Only the newest segments are open.
+  constexpr std::uint64_t max_open_segments = 4;
+  const std::uint64_t first = std::max(state.oldest_segment_id, segments_.first_needed.load(std::memory_order_relaxed));
+
+  for (std::uint64_t id = first; id <= state.newest_segment_id; ++id) {
+    const std::string name = segment_name(id);
+    if (!std::ranges::binary_search(names, name) && fate_of(name) == Fate::deleted) {
+      // Pruning removes a segment after the hard state has dropped it.
+      const Result<HardState> later = load_hard_state(disk_, directory_);
+      if (later && id >= later->oldest_segment_id) return fmt::format("the journal segment {} was deleted", name);
+    }
+
+    const bool may_be_open = id + max_open_segments > state.newest_segment_id;
+    if (!may_be_open || fate_of(name) != Fate::replaced) continue;
+    if (id > segments_.last_packed.load(std::memory_order_acquire))
+      return fmt::format("the journal segment {} was replaced", name);
+  }
+
+  std::erase_if(identities_, [&](const auto& entry) {
+    const std::optional<std::uint64_t> id = segment_id_of(entry.first);
+    return id && *id + max_open_segments <= state.newest_segment_id;
+  });
+  return {};
+}
+
+void DirectoryWatcher::find_missing_snapshot(const HardState& state, const std::vector<std::string>& names) {
+  std::uint64_t missing = 0;
+  if (state.snapshot_index != 0 && !std::ranges::binary_search(names, snapshot_name(state.snapshot_index))) {
+    const Result<HardState> later = load_hard_state(disk_, directory_);
+    if (later && later->snapshot_index == state.snapshot_index) missing = state.snapshot_index;
+  }
+  missing_snapshot_.store(missing, std::memory_order_relaxed);
+}
+
+DirectoryWatcher::Fate DirectoryWatcher::fate_of(const std::string& name) {
+  const auto identity = disk_.identify(name.empty() ? directory_ : directory_ + "/" + name);
+  if (!identity) return Fate::present;
+  if (!*identity) return Fate::deleted;
+
+  const FileIdentity& first_seen = identities_.try_emplace(name, **identity).first->second;
+  return first_seen == **identity ? Fate::present : Fate::replaced;
+}
+
+}  // namespace lockstep

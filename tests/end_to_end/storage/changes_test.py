@@ -197,6 +197,23 @@ def test_the_debugger_follows_a_renamed_type():
         assert "-> 70" in changes and "70 -> 80" in changes, changes
 
 
+def test_a_split_keeps_the_points_until_they_have_moved():
+    third, fourth, fifth = install(3), install(4), install(5)
+    with serve(third, "data") as node:
+        deposit(third, node, "shop.Wallet/1", 7)
+        node.stop()
+    run(fourth, "upgrade", "--data", "data")
+
+    with serve(fourth, "data", env={"SHOP_FAILS_TO_MOVE": "1"}) as node:
+        node.wait_log("the points cannot be moved")
+        node.stop()
+    fails(4, ["no longer handles the pending timer shop.Retry"], fifth, "upgrade", "--data", "data")
+
+    with serve(fourth, "data") as node:
+        node.wait("the points have moved", lambda: node.metrics().get('lockstep_actors{type="shop.Rewards"}') == 1)
+        assert deposit(third, node, "shop.Wallet/1", 1) == {"cents": 8, "points": 2}
+
+
 def stuck_id(node):
     node.wait("a handler is stuck", lambda: node.status().get("stuck_calls"))
     return json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"][0]["id"]

@@ -13,6 +13,7 @@ using namespace std::chrono_literals;
 
 const volatile char variant[] = "variant=1";
 bool fails_to_upgrade = false;  // A fault that a trial does not have.
+bool fails_to_move = false;
 
 /// The timer that release 2 adds and release 6 retires.
 struct Auditor {
@@ -106,7 +107,11 @@ struct Rewards {
 
   std::int64_t points = 0;
 
-  void on(const MovePoints& m, lockstep::Context&) { points += m.points(); }
+  void on(const MovePoints& m, lockstep::Context& cx) {
+    if (fails_to_move) throw std::runtime_error("the points cannot be moved");
+    points += m.points();
+    cx.answer<Moved>();
+  }
   void on(const Earn& m, lockstep::Context& cx) { cx.reply<Balance>(m.cents(), ++points); }
 };
 
@@ -120,17 +125,20 @@ namespace split {
 struct Wallet {
   static constexpr auto name = "shop.Wallet";
   using Accepts = lockstep::Accepts<Deposit, GetAudits>;
-  using Receives = lockstep::Receives<Audit>;
-  using Sends = lockstep::Sends<MovePoints, Earn>;
+  using Receives = lockstep::Receives<Audit, Retry>;
+  using Sends = lockstep::Sends<Earn>;
+  using Calls = lockstep::Calls<lockstep::Call<MovePoints, Moved>>;
 
   std::int64_t mills = 0;
   std::int64_t points = 0;
   Auditor auditor;
 
-  void upgraded(lockstep::From<3>, lockstep::Context& cx) {
-    cx.send<MovePoints>(lockstep::ref<Rewards>(cx.self().key), points);
-    points = 0;
-  }
+  void upgraded(lockstep::From<3>, lockstep::Context& cx) { move_points(cx); }
+  void move_points(lockstep::Context& cx) { cx.call<MovePoints>(lockstep::ref<Rewards>(cx.self().key), points); }
+  void answered(const MovePoints&, const Moved&, lockstep::Context&) { points = 0; }
+  void failed(const MovePoints&, lockstep::TrapKind, lockstep::Context& cx) { cx.after<Retry>(1s); }
+  void on(const Retry&, lockstep::Context& cx) { move_points(cx); }
+
   void start(lockstep::Context& cx) { auditor.schedule(cx); }
 
   void on(const Deposit& m, lockstep::Context& cx) { deposit(mills, m, cx); }
@@ -184,6 +192,7 @@ struct Account {
 int main(int argc, char** argv) {
   using namespace shop;
   fails_to_upgrade = std::getenv("SHOP_FAILS_TO_UPGRADE") != nullptr;
+  fails_to_move = std::getenv("SHOP_FAILS_TO_MOVE") != nullptr;
   switch (variant[8]) {
     case '1':
       return lockstep::run<first::Wallet>(argc, argv);

@@ -83,6 +83,10 @@ void MemoryJournal::append(RecordHeader header, std::span<const std::byte> paylo
   if (!payload.empty()) std::memcpy(open_.data() + at + sizeof header, payload.data(), payload.size());
 }
 
+void MemoryJournal::add_dismiss(const InvocationId& seen, std::int64_t time_ns) {
+  append({.kind = RecordKind::dismiss}, object_bytes(seen), time_ns);
+}
+
 BatchView MemoryJournal::seal(std::int64_t time_ns) {
   if (open_records_ == 0) first_time_ns_ = time_ns_ = std::max(time_ns_, time_ns);
   const BatchHeader header = seal_batch(end_, {.payload = open_,

@@ -12,6 +12,7 @@
 
 #include "control_generated.h"
 #include "journal/format/batch.hpp"
+#include "journal/format/invocation_id.hpp"
 #include "lockstep/address.hpp"
 #include "runtime/core/genesis.hpp"
 
@@ -42,6 +43,7 @@ class MemoryJournal {
   /// Adds a record that closes `session`. `route` is the requesting connection, or none if the session expired.
   void add_session_close(std::uint64_t session, RouteId route, std::int64_t time_ns);
   void add_resolve(const Address& actor, std::uint64_t call, control::Resolution resolution, std::int64_t time_ns);
+  void add_dismiss(const InvocationId& seen, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
   /// Appends a batch that saves all hosted objects. No batch may be open.

@@ -50,6 +50,7 @@ enum class RecordKind : std::uint8_t {
   block = 17,  ///< An operator blocks a principal. See runtime/core/blocked_principals.hpp for this kind and the next.
   unblock = 18,  ///< An operator admits a principal again.
   compact = 19,  ///< An operator has the actor in the header compacted (payload: a u64 that identifies the command).
+  dismiss = 20,  ///< An operator has seen the lost messages up to an invocation (payload: InvocationId).
 };
 
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.

@@ -21,6 +21,7 @@
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
+#include "runtime/executor/diagnostics/lost_messages.hpp"
 
 namespace lockstep {
 
@@ -91,6 +92,8 @@ std::string kind_name(RecordKind kind) {
       return "unblock";
     case RecordKind::compact:
       return "compact";
+    case RecordKind::dismiss:
+      return "dismiss";
   }
   return {};
 }
@@ -160,6 +163,7 @@ nlohmann::json control_fields(const RecordView& record) {
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
   if (kind == RecordKind::checkpoint && payload.size() > 1)
     return {{"saves_objects", true}, {"rehashed_types", rehashed_types(payload)}};
+  if (const auto seen = dismissed_by(record)) return {{"invocation", seen->text()}};
   if (kind == RecordKind::checkpoint && !payload.empty()) return {{"saves_objects", true}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact)
     return nlohmann::json::object();
@@ -260,7 +264,7 @@ Result<void> RecordPrinter::check_filter() const {
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
         RecordKind::lookup, RecordKind::resolve, RecordKind::batch_limits, RecordKind::unban, RecordKind::history_break,
-        RecordKind::block, RecordKind::unblock, RecordKind::compact})
+        RecordKind::block, RecordKind::unblock, RecordKind::compact, RecordKind::dismiss})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

@@ -187,6 +187,8 @@ const char* why_no_handler(RecordKind kind) {
       return "is an operator's decision to unblock a principal";
     case RecordKind::compact:
       return "is an operator's request to compact an actor";
+    case RecordKind::dismiss:
+      return "is an operator's decision to dismiss lost messages";
     case RecordKind::history_break:
       return "is an operator's decision that earlier results may have changed";
     case RecordKind::lookup:

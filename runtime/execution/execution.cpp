@@ -291,6 +291,21 @@ std::uint64_t Execution::stuck_handlers() const {
   return sum;
 }
 
+std::vector<Loss> Execution::losses() const {
+  std::vector<Loss> all;
+  for (const auto& each : executors_) {
+    const std::vector<Loss> own = each->host().lost_messages().list();
+    all.insert(all.end(), own.begin(), own.end());
+  }
+  return merge_losses(all);
+}
+
+std::uint64_t Execution::lost_messages() const {
+  std::uint64_t sum = 0;
+  for (const auto& each : executors_) sum += each->host().lost_messages().count();
+  return sum;
+}
+
 std::uint64_t Execution::queued_upgrades() const {
   std::uint64_t sum = 0;
   for (const auto& each : executors_) sum += each->host().actors().derived().upgrades().size();

@@ -32,6 +32,7 @@
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/crash/query_bans.hpp"
 #include "runtime/crash/request_bans.hpp"
+#include "runtime/executor/diagnostics/loss.hpp"
 #include "runtime/executor/executor_handle.hpp"
 #include "runtime/executor/host_handle.hpp"
 #include "runtime/executor/hosted/rebuild_difference.hpp"
@@ -166,6 +167,11 @@ class Execution {
   [[nodiscard]] std::uint64_t stuck_calls() const;
   /// Also counts the stuck timers, and the actors whose upgraded() has failed.
   [[nodiscard]] std::uint64_t stuck_handlers() const;
+  /// Returns the lost messages that no operator has dismissed, in the order of their first invocations. Each executor
+  /// reports them as of the last batch that it has finished. Thread-safe.
+  [[nodiscard]] std::vector<Loss> losses() const;
+  /// Returns the sum of the counts in losses(). Thread-safe, and takes no lock.
+  [[nodiscard]] std::uint64_t lost_messages() const;
   /// See HostHandle::queued_upgrades().
   [[nodiscard]] std::uint64_t queued_upgrades() const;
   /// Returns true if a query handler is suspended until the node restarts. Thread-safe.

@@ -281,6 +281,8 @@ inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delive
     retries_.note_failed_timer(delivery, shard, trap, monitor_.is_skipped(monitor_.current().id, delivery));
   } else if (delivery.is_upgrade()) {
     retries_.note_failed_upgrade(delivery.target, shard, trap);
+  } else if (is_lost(delivery, trap)) {
+    lost_messages_.add(delivery, trap, monitor_.current().id);
   }
 }
 

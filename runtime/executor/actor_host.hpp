@@ -16,6 +16,7 @@
 ///     TransactionRunner   a HandlerRunner that also runs invoked handlers
 ///     DueTimers           the messages of timers
 ///     HandlerRetries      the handlers that must still succeed after a failure
+///     LostMessages        the sent messages whose handlers have failed
 ///     HostedObjects       the saves and rebuilds of hosted objects
 ///
 /// Executor thread only.
@@ -33,6 +34,7 @@
 #include "runtime/core/placement.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_store.hpp"
+#include "runtime/executor/diagnostics/lost_messages.hpp"
 #include "runtime/executor/handlers/actor_step.hpp"
 #include "runtime/executor/handlers/due_timers.hpp"
 #include "runtime/executor/handlers/handler_retries.hpp"
@@ -114,6 +116,7 @@ class ActorHost {
   [[nodiscard]] const TransactionRunner& transactions() const { return handlers_; }
   [[nodiscard]] DueTimers& timers() { return timers_; }
   [[nodiscard]] HandlerRetries& retries() { return retries_; }
+  [[nodiscard]] LostMessages& lost_messages() { return lost_messages_; }
   [[nodiscard]] HostedObjects& hosted() { return hosted_; }
   [[nodiscard]] HandlerEnvironment& environment() { return handlers_.environment(); }
   [[nodiscard]] TrapReporter& traps() { return handlers_.traps(); }
@@ -149,6 +152,7 @@ class ActorHost {
   DueTimers timers_{actors_};
   HandlerRetries retries_{actors_, stage()};
   HostedObjects hosted_{*this};
+  LostMessages lost_messages_;
 };
 
 }  // namespace lockstep

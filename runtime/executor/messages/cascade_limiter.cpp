@@ -36,8 +36,8 @@ bool CascadeLimiter::has_run_away(const CascadeId& cascade) const {
   return runaways_.contains(cascade);
 }
 
-bool CascadeLimiter::claim_report(const Envelope& message) {
-  return reported_.insert({cascade_of(message), message.shard}).second;
+std::uint32_t CascadeLimiter::choose_report(const Envelope& message, std::uint32_t next_ordinal) {
+  return report_ordinals_.try_emplace({cascade_of(message), message.shard}, next_ordinal).first->second;
 }
 
 }  // namespace lockstep

@@ -42,8 +42,9 @@ class CascadeLimiter {
   [[nodiscard]] bool is_runaway(const Envelope& message) const {
     return is_measuring_ && has_run_away(cascade_of(message));
   }
-  /// Each shard reports one message of a runaway. Returns true if this is that message.
-  [[nodiscard]] bool claim_report(const Envelope& message);
+  /// Each shard reports one message of a runaway. Returns the ordinal of that message's invocation. If the shard
+  /// has not reported one yet, it chooses `message`, whose invocation will have `next_ordinal`.
+  [[nodiscard]] std::uint32_t choose_report(const Envelope& message, std::uint32_t next_ordinal);
 
  private:
   static constexpr std::uint64_t always_allowed_messages = 16;
@@ -59,7 +60,7 @@ class CascadeLimiter {
   std::map<std::pair<CascadeId, std::uint32_t>, std::uint64_t> pass_bytes_;  // By cascade and shard.
   std::map<CascadeId, std::uint64_t> earlier_bytes_;                         // Of the earlier passes.
   std::set<CascadeId> runaways_;
-  std::set<std::pair<CascadeId, std::uint32_t>> reported_;
+  std::map<std::pair<CascadeId, std::uint32_t>, std::uint32_t> report_ordinals_;  // By cascade and shard.
 };
 
 }  // namespace lockstep

@@ -4,7 +4,10 @@
 /// A shard's *tables* are its replicated state outside the actors. They are never rolled back, so they are kept in
 /// plain memory. A snapshot stores them as one image per shard, in a form that does not depend on the executors:
 ///
-///     | TablesHeader | blocked principals | deferred Envelopes | SavedSessions | SavedReply, payload | ...
+///     | TablesHeader | losses | blocked principals | deferred Envelopes | SavedSessions | SavedReply, payload | ...
+///
+/// The losses are a LossesHeader and the shard's Losses. They exist only in version 3, and the state hash does not
+/// cover them. A shard without losses is saved in version 2, which lockstep 0.6.0 can read.
 ///
 /// Shard 0 stores the blocked principals and all sessions, each in ascending order. The replies of sessions follow, by
 /// session and request. The replies of idempotency keys come last, in the order in which they expire. Each part is a
@@ -20,19 +23,32 @@
 #include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/effects.hpp"
+#include "runtime/executor/diagnostics/loss.hpp"
 #include "runtime/executor/messages/actor_messages.hpp"
 
 namespace lockstep {
 
 struct TablesHeader {
-  static constexpr std::uint16_t current_version = 2;
+  static constexpr std::uint16_t version_without_losses = 2;
+  static constexpr std::uint16_t version_with_losses = 3;
 
-  std::uint16_t version = current_version;
+  std::uint16_t version = version_without_losses;
   std::uint16_t blocked = 0;  ///< The number of blocked principals. Version 1 wrote 0.
   std::uint32_t sessions = 0;
   std::uint64_t deferred_bytes = 0;
 };
 static_assert(sizeof(TablesHeader) == 16 && offsetof(TablesHeader, blocked) == 2);
+
+struct LossesHeader {
+  std::uint64_t count = 0;  ///< From 1 to Loss::max_per_shard.
+  std::uint64_t zero = 0;
+};
+static_assert(sizeof(LossesHeader) == 16 && offsetof(LossesHeader, zero) == 8);
+
+/// Returns the size of `count` Losses in an image, including their header.
+[[nodiscard]] constexpr std::size_t saved_losses_bytes(std::size_t count) {
+  return count == 0 ? 0 : sizeof(LossesHeader) + count * sizeof(Loss);
+}
 
 /// Returns the size of `count` blocked principals in an image, including zero padding.
 [[nodiscard]] constexpr std::size_t saved_blocked_bytes(std::size_t count) {
@@ -99,16 +115,23 @@ struct TablesView {
     if (image.size() < sizeof(TablesHeader)) return std::nullopt;
     const auto& header = *reinterpret_cast<const TablesHeader*>(image.data());
     image = image.subspan(sizeof header);
+
+    const bool has_losses = header.version == TablesHeader::version_with_losses;
+    const std::span<const Loss> losses = has_losses ? read_losses(image) : std::span<const Loss>();
+    if (has_losses && losses.empty()) return std::nullopt;
+    image = image.subspan(saved_losses_bytes(losses.size()));
+
     if (saved_blocked_bytes(header.blocked) > image.size()) return std::nullopt;
     const std::span principals(reinterpret_cast<const Principal*>(image.data()), header.blocked);
     if (!are_ascending(principals)) return std::nullopt;
     image = image.subspan(saved_blocked_bytes(header.blocked));
     const std::size_t stride = header.version == 1 ? offsetof(SavedSession, principal) : sizeof(SavedSession);
     const std::size_t session_bytes = header.sessions * stride;
-    if (header.version == 0 || header.version > TablesHeader::current_version || header.deferred_bytes > image.size() ||
-        session_bytes > image.size() - header.deferred_bytes)
+    if (header.version == 0 || header.version > TablesHeader::version_with_losses ||
+        header.deferred_bytes > image.size() || session_bytes > image.size() - header.deferred_bytes)
       return std::nullopt;
-    TablesView view{principals,
+    TablesView view{losses,
+                    principals,
                     {image.first(header.deferred_bytes)},
                     read_sessions(image.subspan(header.deferred_bytes, session_bytes), stride),
                     {image.subspan(header.deferred_bytes + session_bytes)}};
@@ -119,12 +142,21 @@ struct TablesView {
     return view;
   }
 
+  std::span<const Loss> losses;
   std::span<const Principal> blocked;
   PackedItems<Envelope> deferred;
   std::vector<SavedSession> sessions;
   PackedItems<SavedReply> replies;
 
  private:
+  /// Returns the losses at the start of `bytes`, or none if they are malformed.
+  [[nodiscard]] static std::span<const Loss> read_losses(std::span<const std::byte> bytes) {
+    if (bytes.size() < sizeof(LossesHeader)) return {};
+    const auto& header = *reinterpret_cast<const LossesHeader*>(bytes.data());
+    if (header.zero != 0 || header.count > Loss::max_per_shard) return {};
+    if (saved_losses_bytes(header.count) > bytes.size()) return {};
+    return {reinterpret_cast<const Loss*>(bytes.data() + sizeof header), header.count};
+  }
   [[nodiscard]] static bool are_ascending(std::span<const Principal> principals) {
     Principal previous = anonymous;
     for (const Principal principal : principals) {

@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <functional>
 #include <string>
 #include <vector>
@@ -27,7 +28,7 @@ constexpr Limits limits{.shards = 1,
 
 /// Returns an image with one deferred message and two sessions. The first session has a reply, a lost reply and a
 /// running request. The last reply belongs to a key.
-std::vector<std::byte> example() {
+std::vector<std::byte> example(std::span<const Loss> losses = {}) {
   ReplierJournal<Forwarder> load(limits);
   load.advance(1000);
   const std::uint64_t session = load.open_session();
@@ -39,8 +40,20 @@ std::vector<std::byte> example() {
   load.seal();
   InlineReplayer replica(application<Forwarder>(), load.journal().genesis(), {});
   for (std::size_t i = 0; i < load.journal().size(); ++i) replica.run(load.journal().batch(i));
-  return save_tables(*replica.all_executors()[0])[0].image;
+  Executor& executor = *replica.all_executors()[0];
+  executor.host().lost_messages().restore(0, losses);
+  return save_tables(executor)[0].image;
 }
+
+constexpr Loss example_losses[] = {
+    {.actor_type = 1,
+     .message_type = 2,
+     .trap = TrapKind::skipped,
+     .count = 3,
+     .first = {4, 0, 5},
+     .latest = {6, 0, 7}},
+    {.count = 1, .first = {8, 0, 9}, .latest = {8, 0, 9}},
+};
 
 /// Returns the tables after a restore of `image`, or no bytes if the image is rejected.
 std::vector<std::byte> restored(const std::vector<std::byte>& image) {
@@ -65,6 +78,38 @@ TEST_CASE("the tables of a shard match their golden file") {
   for (const SavedReply& saved : view.replies) states.push_back(saved.state);
   using enum RequestState;
   CHECK(states == std::vector{replied, lost, running, replied});
+}
+
+TEST_CASE("tables with losses match their golden file, and have the hash of those without") {
+  const std::string text = golden("runtime/executor/snapshots/golden/losses.hex", example(example_losses));
+  CHECK(dump(example(example_losses)) == text);
+
+  const std::vector<std::byte> image = undump(text);
+  const std::vector<std::byte> plain = example();
+  const TablesView view = TablesView::of(image).value();
+  CHECK(restored(image) == image);
+  CHECK(std::ranges::equal(view.losses, example_losses));
+  CHECK(digest_of_tables(view) == digest_of_tables(TablesView::of(plain).value()));
+}
+
+TEST_CASE("malformed losses are rejected") {
+  const std::function<void(LossesHeader&, Loss&)> faults[] = {
+      [](LossesHeader& header, Loss&) { header.count = 0; },
+      [](LossesHeader& header, Loss&) { header.count = Loss::max_per_shard; },
+      [](LossesHeader& header, Loss&) { header.count = (std::uint64_t{1} << 58U) + 2; },
+      [](LossesHeader& header, Loss&) { header.zero = 1; },
+      [](LossesHeader&, Loss& loss) { loss.count = 0; },
+      [](LossesHeader&, Loss& loss) { loss.first.batch = 7; },
+      [](LossesHeader&, Loss& loss) { loss.latest.shard = 1; },
+  };
+  const std::vector<std::byte> original = example(example_losses);
+  for (const auto& fault : faults) {
+    CAPTURE(&fault - faults);
+    std::vector<std::byte> image = original;
+    auto& header = *reinterpret_cast<LossesHeader*>(&image[sizeof(TablesHeader)]);
+    fault(header, *reinterpret_cast<Loss*>(&header + 1));
+    CHECK(restored(image).empty());
+  }
 }
 
 TEST_CASE("blocked principals follow the header in ascending order, and are hashed") {
@@ -101,7 +146,7 @@ TEST_CASE("malformed tables are rejected") {
     SavedReply& reply;
   };
   const std::function<void(Parts)> faults[] = {
-      [](Parts parts) { ++parts.header.version; },
+      [](Parts parts) { parts.header.version = TablesHeader::version_with_losses + 1; },
       [](Parts parts) { parts.header.sessions = UINT32_MAX; },
       [](Parts parts) { parts.header.deferred_bytes = UINT64_MAX; },
       [](Parts parts) { parts.header.deferred_bytes += 1; },

@@ -11,20 +11,35 @@
 #include "runtime/executor/executor.hpp"
 
 namespace lockstep {
+namespace {
+
+void append_losses(std::span<const Loss> losses, std::vector<std::byte>& image) {
+  const LossesHeader header{.count = losses.size()};
+  const std::size_t offset = image.size();
+  image.resize(offset + saved_losses_bytes(losses.size()));
+  std::memcpy(&image[offset], &header, sizeof header);
+  std::memcpy(&image[offset + sizeof header], losses.data(), losses.size_bytes());
+}
+
+}  // namespace
 
 std::vector<SavedTables> save_tables(Executor& executor) {
   std::vector<SavedTables> tables(executor.options().genesis.shards);
   for (const std::uint32_t number : executor.host().actors().owned()) {
     const Shard& shard = executor.host().actors().shard(number);
     const std::vector<Principal> blocked = number == 0 ? executor.blocked().list() : std::vector<Principal>();
-    const TablesHeader header{.blocked = static_cast<std::uint16_t>(blocked.size()),
-                              .deferred_bytes = shard.deferred.size()};
+    const std::span<const Loss> losses = executor.host().lost_messages().of_shard(number);
+    TablesHeader header{.blocked = static_cast<std::uint16_t>(blocked.size()), .deferred_bytes = shard.deferred.size()};
+    if (!losses.empty()) header.version = TablesHeader::version_with_losses;
+
     std::vector<std::byte>& image = tables[number].image;
-    const std::size_t deferred_offset = sizeof header + saved_blocked_bytes(blocked.size());
+    const std::size_t blocked_offset = sizeof header + saved_losses_bytes(losses.size());
+    const std::size_t deferred_offset = blocked_offset + saved_blocked_bytes(blocked.size());
     image.reserve(deferred_offset + shard.deferred.size() + executor.sessions().saved_bytes(number));
     image.insert(image.end(), object_bytes(header).begin(), object_bytes(header).end());
+    if (!losses.empty()) append_losses(losses, image);
     image.resize(deferred_offset);
-    std::ranges::copy(std::as_bytes(std::span(blocked)), image.data() + sizeof header);
+    std::ranges::copy(std::as_bytes(std::span(blocked)), image.data() + blocked_offset);
     image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
     tables[number].digest = digest_of_blocked(blocked) + digest_of_deferred(shard.deferred);
   }

@@ -115,6 +115,11 @@ Result<void> restore_tables(Executor& executor, std::uint32_t shard, const Table
   if (shard != 0 && !tables.blocked.empty())
     return fail(ErrorCode::corrupt, fmt::format("shard {} lists blocked principals, which belong to shard 0", shard));
   if (shard == 0) executor.blocked().restore(tables.blocked);
+  for (const Loss& loss : tables.losses) {
+    if (loss.count == 0 || loss.first > loss.latest || loss.first.shard != shard || loss.latest.shard != shard)
+      return fail(ErrorCode::corrupt, fmt::format("shard {} has an invalid entry in its list of lost messages", shard));
+  }
+  executor.host().lost_messages().restore(shard, tables.losses);
   executor.host().actors().shard(shard).effects = effects;
   for (const Envelope& message : tables.deferred) {
     if (message.shard != shard || message.origin >= executor.options().genesis.shards)

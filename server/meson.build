@@ -10,6 +10,7 @@ server_sources = files(
   'admin/health_monitor.cpp',
   'admin/traffic_history.cpp',
   'admin/http.cpp',
+  'admin/loss_api.cpp',
   'admin/metrics.cpp',
   'admin/node_status.cpp',
   'admin/operator_record.cpp',

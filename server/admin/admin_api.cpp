@@ -25,6 +25,7 @@
 #include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "server/admin/block_api.hpp"
 #include "server/admin/compact_api.hpp"
+#include "server/admin/loss_api.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/admin/operator_record.hpp"
@@ -504,6 +505,7 @@ std::string status_page(const NodeView& node, bool has_token) {
     status.waiting_actors = queued;
   add_stopped_links(node.state.execution(), status);
   add_skips_and_bans(node, has_token, status);
+  status.losses = describe_losses(node);
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
@@ -590,6 +592,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                 if (verb == "block" || verb == "unblock") return handle_block_request(node, verb, parameters);
                 if (verb == "compact") return handle_compact_request(node, parameters);
                 if (verb == "save") return node.rescue.handle_request(parameters);
+                if (verb == "dismiss") return handle_dismiss_request(node, parameters);
                 if (verb == "blocked") return blocked_page(node);
                 if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)

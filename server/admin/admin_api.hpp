@@ -15,6 +15,7 @@
 ///     POST /cluster/block?principal=N (block_api.hpp)
 ///     POST /cluster/compact?actor=TYPE/KEY (compact_api.hpp)
 ///     POST /cluster/save?to=DIRECTORY (state_rescue.hpp)
+///     POST /cluster/dismiss?invocation=BATCH.SHARD.ORDINAL (loss_api.hpp)
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 

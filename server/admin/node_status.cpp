@@ -39,6 +39,8 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Halt, invocation, de
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Ban, invocation, description)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCall, id, actor_type, request, handler, trap, attempts)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::StuckCalls, count, first, timers, upgrades)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Loss, actor_type, message, trap, count, first_invocation,
+                                                latest_invocation)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Holder, principal, amount)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_seq)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
@@ -46,7 +48,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incar
                                                 ipc, http, resp, batch_sealed, batch_executed, stalled, failed, failure,
                                                 disk_full, memory_full, journal_corrupt, clock, cluster, upgrade,
                                                 fenced, last_break, halted, stuck_calls, waiting_actors, stopped_links,
-                                                replaying, skips, bans, alerts, holders, redacted)
+                                                replaying, skips, bans, alerts, holders, losses, redacted)
 
 namespace {
 

@@ -121,6 +121,16 @@ struct NodeStatus {
     std::uint64_t timers = 0;           ///< How many of `count` are timers.
     std::uint64_t upgrades = 0;         ///< How many of `count` are upgraded() handlers.
   };
+  /// The messages from send() that one handler has lost to one kind of trap. The three names are "other" in the entry
+  /// for those that did not fit in the list.
+  struct Loss {
+    std::string actor_type = {};  ///< Of the receiver.
+    std::string message = {};
+    std::string trap = {};
+    std::uint64_t count = 0;
+    std::string first_invocation = {};
+    std::string latest_invocation = {};  ///< For `lockstep recover dismiss`.
+  };
   struct Holder {
     std::string principal = {};  ///< Decimal, because many readers of JSON would round the number.
     std::uint64_t amount = 0;
@@ -169,6 +179,7 @@ struct NodeStatus {
   std::optional<Replay> replaying = {};
   std::vector<std::string> skips = {};  ///< Describes the handlers of this build that were skipped in the last day.
   std::vector<Ban> bans = {};
+  std::vector<Loss> losses = {};  ///< Those that no operator has dismissed, in the order of their first invocations.
   std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
   Holders holders = {};                  ///< Empty while all clients are anonymous.
   /// Principals, actor keys and the output of child processes were left out, because the request had no token.

@@ -4,8 +4,11 @@
 
 #include <algorithm>
 #include <map>
+#include <nlohmann/json.hpp>
+#include <stdexcept>
 
 #include "bank.hpp"
+#include "base/json_text.hpp"
 #include "consensus/testing/forwarding_engine.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
@@ -124,6 +127,79 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     members.start(away);
     require_convergence(members, test_clients);
   }
+}
+
+/// Loses a message at every 50th deposit to an account.
+struct LossyBranch {
+  static constexpr auto name = bank::Branch::name;
+  static constexpr std::int64_t deposits_per_loss = 50;
+  using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance>;
+  using Receives = lockstep::Receives<bank::Balance>;
+  using Sends = lockstep::Sends<bank::Balance>;
+
+  Map<std::uint64_t, std::int64_t> accounts;
+
+  void on(const bank::Deposit& m, Context& cx) {
+    accounts[m.account()] += m.amount();
+    const std::int64_t balance = accounts[m.account()];
+    cx.reply<bank::Balance>(m.account(), balance);
+    if (balance % deposits_per_loss == 0) cx.send<bank::Balance>(ref<LossyBranch>(cx.random_below(100)), 0U, 0);
+  }
+  void on(const bank::Balance&, Context&) { throw std::runtime_error("injected failure"); }
+  void on(const bank::GetBalance& m, Query& q) const {
+    q.reply<bank::Balance>(m.account(), accounts.get(m.account(), 0));
+  }
+};
+
+/// Waits for the cluster to converge, and returns the losses in /status, on which all members must agree.
+nlohmann::json agreed_losses(SimulatedMembers& members, TestClients& test_clients) {
+  require_convergence(members, test_clients);
+  const auto losses_at = [&](std::uint32_t member) {
+    return parse_json(members.at(member).node().admin_handlers().status(false)).at("losses");
+  };
+  for (std::uint32_t member = 1; member < members.size(); ++member)
+    CHECK(json_text(losses_at(member)) == json_text(losses_at(0)));
+  return losses_at(0);
+}
+
+TEST_CASE("all members report the same lost messages after a failover, a snapshot install and restarts") {
+  SimulatedMembers members(application<LossyBranch>(), 3, 1, {}, 1'200'000);
+  TestClients test_clients(members, 3, 1);
+  const auto caused_losses = [&] {
+    std::int64_t count = 0;
+    for (const SimulatedClient* client : test_clients.depositors())
+      count += balance_at(members, 0, client->account()).value() / LossyBranch::deposits_per_loss;
+    return count;
+  };
+
+  REQUIRE(test_clients.await_replies(500));
+  const nlohmann::json early = agreed_losses(members, test_clients).at(0);
+  const std::int64_t dismissed = caused_losses();
+  CHECK(early.at("count").get<std::int64_t>() == dismissed);
+
+  // The leader fails once the dismissal has committed, and then misses so many losses that it needs a snapshot.
+  const std::uint32_t away = members.leader().value();
+  const std::string seen = early.at("latest_invocation").get<std::string>();
+  members.at(away).node().admin_handlers().cluster("dismiss", {{"invocation", seen}});
+  REQUIRE(
+      members.wait([&] { return members.at(away).node().admin_handlers().status(false).contains(R"("losses":[])"); }));
+  test_clients.kill(away);
+  const auto others_have_pruned = [&] {
+    for (std::uint32_t i = 0; i < members.size(); ++i)
+      if (i != away && load_hard_state(members.at(i).disk(), "/node")->oldest_segment_id == 1) return false;
+    return true;
+  };
+  REQUIRE_MESSAGE(wait(members, test_clients, others_have_pruned), members.describe());
+  members.start(away);
+  const auto installs = wait(members, test_clients, [&] { return is_close(members, away); });
+  REQUIRE_MESSAGE(installs.value_or(0) != 0, members.describe());
+
+  const nlohmann::json losses = agreed_losses(members, test_clients);
+  CHECK(losses.at(0).at("count").get<std::int64_t>() == caused_losses() - dismissed);
+
+  for (std::uint32_t member = 0; member < members.size(); ++member) test_clients.kill(member);
+  for (std::uint32_t member = 0; member < members.size(); ++member) members.start(member);
+  CHECK(json_text(agreed_losses(members, test_clients)) == json_text(losses));
 }
 
 TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots of its peers are corrupt too") {

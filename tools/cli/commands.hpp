@@ -48,6 +48,7 @@ void add_recover(cli::Command parent, const Application* application);
 void add_unfence(cli::Command recover, const Application* application);
 void add_skip(cli::Command recover);
 void add_unban(cli::Command recover);
+void add_dismiss(cli::Command recover);
 void add_resolve(cli::Command recover);
 void add_clock(cli::Command recover);
 void add_journal_repair(cli::Command recover);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// The commands that journal an operator's decision about a handler or an actor: `skip`, `resolve`, `unban` and
-/// `compact`.
+/// The commands that journal an operator's decision about a handler or an actor: `skip`, `resolve`, `unban`,
+/// `dismiss` and `compact`.
 
 #include "tools/cli/commands.hpp"
 
@@ -162,6 +162,32 @@ Result<void> unban_command(const SkipOptions& options) {
   return {};
 }
 
+struct DismissOptions {
+  std::string invocation;
+  std::vector<std::string> admins;
+  bool json = false;
+};
+
+Result<void> dismiss_command(const DismissOptions& options) {
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::string query = "invocation=" + url_encode(options.invocation, ".");
+  nlohmann::json page = LOCKSTEP_TRY(post_decision(members, "dismiss", query));
+  if (!page["remaining"].is_number_unsigned())
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.dismiss/1 JSON",
+                                                   page["admin"].get<std::string>()));
+
+  const auto remaining = page["remaining"].get<std::uint64_t>();
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.dismiss/1"}, {"invocation", options.invocation}, {"remaining", remaining}});
+  } else if (remaining == 0) {
+    fmt::print("dismissed the losses up to invocation {}\n", options.invocation);
+  } else {
+    fmt::print("messages were lost after invocation {}, so `lockstep recover` still lists {}\n", options.invocation,
+               pluralize(remaining, "message"));
+  }
+  return {};
+}
+
 struct CompactOptions {
   std::string actor;
   std::vector<std::string> admins;
@@ -213,6 +239,17 @@ void add_unban(cli::Command recover) {
   cli::Command command = recover.add("unban", "End the ban that a crashing handler has caused",
                                      [options] { return conclude(unban_command(*options)); });
   command.text("INVOCATION", &options->invocation, "ID that `recover` prints, such as 812.5.1").required();
+  add_admin_list(command, &options->admins);
+  add_admin_options(command);
+  command.json_flag(&options->json);
+}
+
+void add_dismiss(cli::Command recover) {
+  auto options = std::make_shared<DismissOptions>();
+  cli::Command command = recover.add("dismiss", "Stop reporting the sent messages that were lost up to an invocation",
+                                     [options] { return conclude(dismiss_command(*options)); });
+  command.text("INVOCATION", &options->invocation, "Latest ID that `recover` prints for a loss, such as 812.5.1")
+      .required();
   add_admin_list(command, &options->admins);
   add_admin_options(command);
   command.json_flag(&options->json);

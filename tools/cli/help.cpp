@@ -98,6 +98,7 @@ constexpr std::string_view help_examples[] = {
     "recover skip 812.5.1",
     "recover unban 812.5.1",
     "recover resolve 'shop.Order/7#16777216' --retry",
+    "recover dismiss 812.5.1",
     "recover clock",
     "recover journal --data /var/lib/bank/data",
     "recover force-reconfigure --data /var/lib/bank/data",

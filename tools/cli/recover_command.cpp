@@ -117,6 +117,7 @@ void add_recover(cli::Command parent, const Application* application) {
   add_skip(group);
   add_unban(group);
   add_resolve(group);
+  add_dismiss(group);
   add_clock(group);
   add_journal_repair(group);
   add_force_reconfigure(group);

@@ -18,3 +18,6 @@ def test_a_cascade_ends_at_its_limit(generations):
         metrics = node.metrics()
         assert 1 <= metrics['lockstep_traps_total{kind="message_flood"}'] <= 2
         assert metrics['lockstep_actor_messages_total{type="vault.Peer"}'] < 3_000_000
+
+        (loss,) = node.status()["losses"]
+        assert loss["trap"] == "message_flood" and loss["count"] > 2

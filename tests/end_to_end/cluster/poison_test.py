@@ -69,6 +69,42 @@ def test_null_and_assertion_are_traps(data):
     assert run_json(poison, "verify", "--replay", "--data", data, "--executors", "1")["traps"] == traps >= 7
 
 
+def lose_message(node, how):
+    """Returns the losses in /status, once they include a further message."""
+    before = node.status()["losses"]
+    assert send_fault(node, "message", how).read() == 0
+    node.wait("the loss is listed", lambda: node.status()["losses"] != before)
+    return node.status()["losses"]
+
+
+def test_a_lost_message_is_listed_until_an_operator_dismisses_it(data):
+    with serve(data) as node:
+        lose_message(node, "null")
+        (seen,) = lose_message(node, "null")
+        node.stop()
+    assert [seen[key] for key in ("actor_type", "message", "trap")] == ["faulty", "poison.Strike", "null_pointer"]
+    assert seen["count"] == 2
+    for invocation in seen["first_invocation"], seen["latest_invocation"]:
+        trace = run(poison, "replay", "trace", invocation, "--data", data)
+        assert invocation in trace and "null_pointer" in trace, trace
+
+    with serve(data, 1) as node:
+        dismiss = lockstep, "recover", "dismiss", "--admin", node.addresses["admin"]
+        assert node.status()["losses"] == [seen]
+        fails(2, ["invalid invocation '7'"], *dismiss, "7")
+        fails(2, ["the journal ends at batch"], *dismiss, "1000000.0.1")
+
+        _, unseen = lose_message(node, "assert")
+        capture(*dismiss, seen["latest_invocation"])  # On a loaded machine, the command may stop waiting.
+        node.wait("only the newer loss is listed", lambda: node.status()["losses"] == [unseen])
+
+        capture(*dismiss, unseen["latest_invocation"])
+        node.wait("no loss is listed", lambda: not node.status()["losses"])
+    with serve(data) as node:
+        assert not node.status()["losses"]
+    assert unseen["latest_invocation"] in run(poison, "journal", "dump", data, "--type", "dismiss")
+
+
 def test_a_trap_leaves_no_exception_and_a_bounded_leak(data):
     with serve(data, 1) as node:
         assert "null_pointer" in str(send_fault(node, "request", "null_in_catch").read())

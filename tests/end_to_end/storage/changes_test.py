@@ -214,6 +214,24 @@ def test_a_split_keeps_the_points_until_they_have_moved():
         assert deposit(third, node, "shop.Wallet/1", 1) == {"cents": 8, "points": 2}
 
 
+def test_an_upgrade_keeps_the_lost_messages():
+    fourth, _, sixth = install(4), install(5), install(6)
+    with Node(fourth, "data", "--config", write_config("node.toml", node_settings), *installed) as node:
+        capture(*deposit_command(fourth, node, "shop.Wallet/1", -1))
+        node.wait("the loss is listed", lambda: node.status()["losses"])
+        losses = node.status()["losses"]
+
+        run(lockstep, "upgrade", "5", "--max-pause", "100", "--admin", node.addresses["admin"])
+        assert node.status()["losses"] == losses
+        node.stop()
+
+    run(sixth, "upgrade", "--data", "data")
+    with serve(sixth, "data") as node:
+        assert node.status()["losses"] == losses
+    trace = run(sixth, "replay", "trace", losses[0]["first_invocation"], "--data", "data", *installed)
+    assert "the wallet is overdrawn" in trace, trace
+
+
 def stuck_id(node):
     node.wait("a handler is stuck", lambda: node.status().get("stuck_calls"))
     return json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"][0]["id"]

@@ -211,6 +211,14 @@ def cluster_page(verb, outcome, **fields):
     return {"schema": f"lockstep.cluster.{verb}/1", "outcome": outcome, "message": f"it is {outcome}", **fields}
 
 
+def test_dismiss_says_whether_newer_losses_remain():
+    for remaining, phrase in (0, "dismissed the losses up to invocation 8.5.1"), (2, "still lists 2 messages"):
+        with scripted_admin(cluster_page("dismiss", "done", remaining=remaining)) as (leader, _):
+            dismiss = lockstep, "recover", "dismiss", "8.5.1", "--admin", leader
+            assert phrase in run(*dismiss)
+            assert run_json(*dismiss) == {"schema": "lockstep.dismiss/1", "invocation": "8.5.1", "remaining": remaining}
+
+
 def test_a_decision_goes_to_each_member_until_the_leader_takes_it():
     call, encoded = "shop.Order/7#16", "shop.Order%2F7%2316"
     for command, query, report in (

@@ -112,7 +112,10 @@ struct Rewards {
     points += m.points();
     cx.answer<Moved>();
   }
-  void on(const Earn& m, lockstep::Context& cx) { cx.reply<Balance>(m.cents(), ++points); }
+  void on(const Earn& m, lockstep::Context& cx) {
+    if (m.cents() < 0) throw std::runtime_error("the wallet is overdrawn");
+    cx.reply<Balance>(m.cents(), ++points);
+  }
 };
 
 void deposit(std::int64_t& mills, const Deposit& m, lockstep::Context& cx) {

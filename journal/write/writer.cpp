@@ -651,7 +651,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
     LOCKSTEP_TRY(disk_->sync_directory(directory_));
   }
   LOCKSTEP_TRY(disk_->truncate(segment_.file, offset_));
-  packing_.add(usage_);
+  pack_later(usage_);
   for (int i = 0; i < max_packed_segments && packing_.begin(state); ++i) {
     packing_.run(*disk_);
     packing_.finish();

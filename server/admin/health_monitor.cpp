@@ -293,6 +293,8 @@ void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
   if (upgrades != 0) symptoms.add(stuck, "upgraded() has failed for " + pluralize(upgrades, "actor"));
   if (calls != 0) symptoms.add(stuck, pluralize(calls, "stuck call"));
   if (timers != 0) symptoms.add(stuck, pluralize(timers, "stuck timer"));
+  if (const std::uint64_t lost = execution.lost_messages(); lost != 0)
+    symptoms.add(lost_messages, pluralize(lost, "lost message"));
   if (stopped_links != 0) symptoms.add(stopped_link, pluralize(stopped_links, "stopped link"));
   if (failed_saves != 0) symptoms.add(save_failed, "a hosted object cannot be saved");
   if (execution.has_suspended_query()) symptoms.add(suspended_query, "a query handler is suspended");

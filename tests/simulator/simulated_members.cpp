@@ -573,6 +573,8 @@ void SimulatedMembers::poll_runner(std::uint32_t member, std::size_t index) {
 
 void SimulatedMembers::read_roots(std::uint32_t member) {
   static const std::string hash_log_path = "/node/hashlog";
+  if (const auto file = at(member).disk().identify(hash_log_path); file && !*file) return;  // A test has deleted it.
+
   std::uint64_t& read_bytes = members_[member].hash_log_read_bytes;
   const std::span<const std::byte> bytes = at(member).disk().bytes(hash_log_path);
   for (; read_bytes + sizeof(HashEntry) <= bytes.size(); read_bytes += sizeof(HashEntry)) {

@@ -14,6 +14,7 @@
 
 #include "base/text.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/invocation_id.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
@@ -333,6 +334,23 @@ class ClusterDiagnosis {
                          "nothing while they wait"});
   }
 
+  /// A dismissal also removes the losses that have ended earlier, so those come first.
+  void add_losses(const NodeStatus& status) {
+    std::vector<NodeStatus::Loss> losses = status.losses;
+    std::ranges::sort(losses, {}, [](const auto& loss) { return InvocationId::parse(loss.latest_invocation); });
+
+    for (const NodeStatus::Loss& loss : losses)
+      faults_.push_back(
+          {"lost_messages",
+           fmt::format("the handler of {} in {} has lost {} to {}, and no client was told", loss.message,
+                       loss.actor_type, pluralize(loss.count, "sent message"), loss.trap),
+           {"to see the latest, run with your application's executable: " +
+                next_command("replay trace " + loss.latest_invocation, status.data),
+            "fix the handler, and repeat the lost work",
+            "then dismiss this loss and those above it: " + command("recover dismiss " + loss.latest_invocation)},
+           risk_of(Condition::lost_messages)});
+  }
+
   /// Lists each instance of a condition that follows from the journal.
   void add_program_faults(Condition condition, const ClusterRow& source) {
     const NodeStatus& status = source.status;
@@ -343,6 +361,7 @@ class ClusterDiagnosis {
     };
 
     if (condition == Condition::stuck) add_stuck_handlers(status.stuck_calls.value_or(NodeStatus::StuckCalls{}));
+    if (condition == Condition::lost_messages) add_losses(status);
     if (condition == Condition::stopped_link)
       for (const std::string& group : status.stopped_links)
         add(fmt::format("the link to {} has stopped, because the groups disagree about their calls", group),

@@ -19,6 +19,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   if (!is_due && !has_new_leader && !has_memory_changed && !has_new_report_ && status.settled == was_settled_) return 0;
   has_new_report_ = false;
   was_settled_ = status.settled;
+  if (!context_.peers.is_connected(status.leader)) followed_since_ms_ = context_.state.now_ms();
   if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
     followed_term_ = status.term;
     followed_since_ms_ = context_.state.now_ms();
@@ -87,6 +88,8 @@ void ProgressMonitor::watch_followers() {
   while (commits_.size() > 1 && commits_[1].ms + limit_ms <= now_ms) commits_.pop_front();
   std::bitset<64> behind;
   for (const consensus::Member& member : context_.engine.membership()) {
+    if (!context_.peers.is_connected(member.id)) missed_up_to_[member.id] = context_.engine.status().commit_index;
+
     // The match index is 0 until the follower has answered in this term.
     const consensus::Index stored = context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
     if (member.id == context_.self || member.id >= behind.size() || stored == 0 || stored >= commits_.front().index)
@@ -216,7 +219,9 @@ MemberProblem ProgressMonitor::find_follower_problem() const {
 /// The match index is 0 until the follower has answered in this term.
 bool ProgressMonitor::has_caught_up(consensus::NodeId peer) const {
   const consensus::Index stored = context_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
-  return stored != 0 && !commits_.empty() && stored >= commits_.front().index;
+  const auto missed = missed_up_to_.find(peer);
+  const bool has_returned = missed == missed_up_to_.end() || stored >= missed->second;
+  return stored != 0 && has_returned && !commits_.empty() && stored >= commits_.front().index;
 }
 
 /// Returns the peer's report if it is recent and names this member's term and leader, or else null.

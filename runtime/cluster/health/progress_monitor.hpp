@@ -12,7 +12,8 @@
 ///   If all members are equally slow, the leader stays.
 /// * A follower is *behind* if it has not stored a batch that was committed 2 s ago, or two election timeouts if that
 ///   is longer. Writes would stop for as long if the quorum needed it. The leader decides this, and tells the follower.
-///   Until the follower has answered in the leader's term, it counts as behind.
+///   It also counts as behind until it has answered in the leader's term, and has stored what committed while it was
+///   away.
 /// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
 /// * Every member executes every request, so a leader rejects requests while the memory of any working voter is full.
 /// * If the executors hold output for a sync, each sync is reported at once. The leader derives BatchPool::synced().
@@ -145,6 +146,8 @@ class ProgressMonitor {
   bool was_settled_ = false;
   consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.
   std::uint64_t followed_since_ms_ = 0;
+  /// On a leader: its commit index when it last had no connection to the peer.
+  std::map<consensus::NodeId, consensus::Index> missed_up_to_;
   ProgressBody own_;
   MemberProblem problem_ = MemberHealth{}.problem;
   std::uint64_t next_report_ms_ = 0;

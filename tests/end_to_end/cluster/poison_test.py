@@ -91,6 +91,13 @@ def test_a_lost_message_is_listed_until_an_operator_dismisses_it(data):
     with serve(data, 1) as node:
         dismiss = lockstep, "recover", "dismiss", "--admin", node.addresses["admin"]
         assert node.status()["losses"] == [seen]
+        (fault,) = run_json(lockstep, "recover", "--admin", node.addresses["admin"], status=5)["faults"]
+        assert fault["kind"] == "lost_messages" and "poison.Strike in faulty" in fault["description"]
+        assert f"replay trace {seen['latest_invocation']}" in fault["remedies"][0]
+        assert f"recover dismiss {seen['latest_invocation']}" in fault["remedies"][-1]
+        status = lockstep, "cluster", "status", "--admin", node.addresses["admin"]
+        assert "2 lost messages" in run(*status, "--strict", status=5)
+        run(*status, "--quorum")
         fails(2, ["invalid invocation '7'"], *dismiss, "7")
         fails(2, ["the journal ends at batch"], *dismiss, "1000000.0.1")
 

@@ -4,7 +4,6 @@
 import os
 import resource
 from pathlib import Path
-from signal import SIGABRT
 
 from node import Process, Redis, run
 from programs import cards, kv, lockstep
@@ -93,15 +92,14 @@ def test_postponed_compactions_finish_on_an_idle_node_and_replay():
     assert [len(each["changes"]) for each in blamed] == [1] * 3
 
 
-def test_a_standalone_node_aborts_instead_of_compacting_corrupt_memory():
+def test_a_standalone_node_rebuilds_corrupt_memory_instead_of_compacting_it():
     actor = "cards.Faults/1"
     with serve(cards, "data") as node:
         send_request(node, actor, "cards.Fault", {"name": "fill"})
         run(*node.client_command("query", actor, "cards.FlipBit", '{"index": 1001}'))
         with Process(lockstep, "cluster", "compact", actor, "--admin", node.addresses["admin"]):
-            node.finish(status=-SIGABRT)
-        assert f"cannot compact {actor}: its memory changed" in node.log_text()
-    with serve(cards, "data") as node:
+            node.wait_log("rebuilt the corrupt state from the disk")
+        node.wait("the node is ready", lambda: node.try_status().get("ready"))
         run(lockstep, "cluster", "compact", actor, "--admin", node.addresses["admin"])
         node.stop()
     run(cards, "verify", "--replay", "--data", "data")

@@ -61,17 +61,9 @@ def expect(report, cause, name, values, fault=None):
     assert lines == [("faults.hpp", n) for n, text in enumerate(source, 1) if f'== "{fault}"' in text], report
 
 
-def flip(cluster, index):
-    run(
-        cards,
-        "query",
-        "cards.Faults/1",
-        "cards.FlipBit",
-        json.dumps({"index": index}),
-        "--stale",
-        "--connect",
-        cluster.address(2),
-    )
+def query_node_3(cluster, message, index):
+    arguments = "cards.Faults/1", message, json.dumps({"index": index}), "--stale", "--connect", cluster.address(2)
+    return run(cards, "query", *arguments)
 
 
 @pytest.fixture
@@ -142,16 +134,27 @@ scrubber_finding = "the memory of cards.Faults/1 changed"
 )
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_a_bit_flips(cluster, access, index):
-    leader = prepare(cluster)
+    prepare(cluster)
+    load(cluster.nodes[cluster.leader()], 100)
+    wait_idle_checkpoint(cluster.nodes[cluster.leader()])
+    cluster.wait_converged()
+    query_node_3(cluster, "cards.FlipBit", 9000)  # A member repairs its first fault by itself.
+    cluster.wait_log("rebuilt the corrupt state from the disk", 2)
+    cluster.wait_healthy()
+
+    leader = cluster.nodes[cluster.leader()]
     load(leader, 100)  # Get past the next checkpoints now, so that none falls between the bit flip and the access.
     wait_idle_checkpoint(leader)
     cluster.wait_converged()
-    flip(cluster, index)
-    if access == "write":
+    address = int(re.findall(r"\d+", query_node_3(cluster, "cards.Locate", index))[-1])
+    cluster.pause(2)  # Otherwise its scrubber might end its execution before the access.
+    with open(f"/proc/{cluster.nodes[2].process.pid}/mem", "r+b", 0) as memory:
+        os.pwrite(memory.fileno(), bytes([64]), address)
+    if access:
         send_event(leader, access, 501)
-    cluster.wait_log(scrubber_finding, 2)
-    if access == "read":  # The read makes the node diverge, which would end its scrubbing.
-        send_event(leader, access, 501)
+    cluster.resume(2)
+    if access != "read":  # The read makes the node diverge, which would end its scrubbing.
+        cluster.wait("the scrubber finds it", lambda: cluster.nodes[2].log_text().count(scrubber_finding) == 2)
     load(leader, 2000)
     report = bisect(take_bundles(cluster))
     expect(report, "memory", f"cards.Faults/1.values[{index}]", ("0", "64"))
@@ -165,8 +168,10 @@ def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):
     with serve(cards, data) as node:
         send_event(node, "fill")
         run(cards, "query", "cards.Faults/1", "cards.FlipBit", '{"index": 5000}', "--connect", node.addresses["listen"])
-        node.wait("the scrubber finds the page", lambda: node.metrics()["lockstep_state_corrupt_pages"] == 1)
         node.wait_log(scrubber_finding)
+        node.wait_log("rebuilt the corrupt state from the disk")
+        node.wait("the node is ready", lambda: node.try_status().get("ready"))
+        assert node.metrics()['lockstep_condition{name="memory_fault"}'] == 1
         load(node, 2000)
         node.stop()
     assert run_json(cards, "verify", "--replay", "--data", data)["verdict"] == "equal"

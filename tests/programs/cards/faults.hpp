@@ -19,7 +19,7 @@ inline std::int64_t salt() {
 
 struct Faults {
   static constexpr auto name = "cards.Faults";
-  using Accepts = lockstep::Accepts<Fault, FlipBit>;
+  using Accepts = lockstep::Accepts<Fault, FlipBit, Locate>;
   using Receives = lockstep::Receives<Number>;
   using Sends = lockstep::Sends<Number>;
 
@@ -45,6 +45,10 @@ struct Faults {
   /// Changes the memory of one node without the write barrier, as faulty hardware would.
   void on(const FlipBit& m, lockstep::Query& query) const {
     query.reply<Number>(const_cast<std::int64_t&>(values[m.index()]) ^= 64);
+  }
+  /// Returns the address of a value, so that a test can change it while the node is paused.
+  void on(const Locate& m, lockstep::Query& query) const {
+    query.reply<Number>(reinterpret_cast<std::intptr_t>(&values[m.index()]));
   }
 };
 

@@ -160,6 +160,8 @@ class Client {
     if (session_.is_connected()) session_.on_disconnected("the member has ended");
   }
   [[nodiscard]] bool is_idle() const { return session_.pending().empty(); }
+  /// Returns the number of requests that a leader has answered.
+  [[nodiscard]] std::uint64_t served() const { return served_; }
 
  private:
   using State = client::Session::State;
@@ -198,6 +200,7 @@ class Client {
     read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
       if (!response.was_pending || !pending_.contains(response.request)) return;
       Observations::Digest digest = pending_.extract(response.request).mapped();
+      if (digest.operation && response.error.code != wire::WireError::halted) ++served_;
       if (response.kind == client::Response::Kind::reply) {
         std::memcpy(&digest.value, response.payload.data(), sizeof digest.value);
         seen_.digests.push_back(digest);
@@ -216,6 +219,7 @@ class Client {
   client::Instant handshake_by_;
   std::uint32_t member_ = 0;
   std::uint64_t perimeter_ = 0;
+  std::uint64_t served_ = 0;
   io::ConnectionId connection_{};
   std::map<std::uint64_t, Observations::Digest> pending_;
 };
@@ -486,8 +490,14 @@ class Campaign {
     if (const Result<void> skipped = outcome.get(); !skipped) report(skipped.error().message);
   }
   void expect_service() {
-    if (!expect("a client connects", [&] { return clients_[0].poll(); })) return;
-    clients_[0].request({any_target()});
+    // A client gives up its requests when it hears that the cluster has halted.
+    const std::uint64_t served_before = clients_[0].served();
+    const auto is_served = [&] {
+      if (clients_[0].served() == served_before && clients_[0].is_idle() && clients_[0].poll())
+        clients_[0].request({any_target()});
+      return clients_[0].served() != served_before;
+    };
+    if (!expect("a request is served", is_served)) return;
     expect("the clients get their replies", [&] { return std::ranges::all_of(clients_, &Client::is_idle); });
   }
 

@@ -10,6 +10,7 @@
 #include <string>
 
 #include "base/testing/results.hpp"
+#include "runtime/executor/maintenance/corruption_alarm.hpp"
 #include "runtime/testing/session_table_fixture.hpp"
 
 namespace lockstep::session_table_test {
@@ -202,12 +203,13 @@ TEST_CASE("a session table with no room for more requests can still open session
   CHECK(fixture.submit(request, 1) == Verdict::fresh);
 }
 
-TEST_CASE("a corrupt stored reply is not loaded, and changes the digest only of a cluster member") {
+TEST_CASE("a corrupt stored reply is not loaded, raises the alarm, and changes the digest only once it is exposed") {
   for (const std::size_t bytes : {5U, 500U, 5000U}) {
-    for (const bool is_member : {false, true}) {
+    for (const bool is_exposed : {false, true}) {
       CAPTURE(bytes);
+      CorruptionAlarm alarm;
       Fixture fixture;
-      if (is_member) fixture.table().expose_corruption();
+      fixture.table().report_corruption_to(alarm);
       CHECK(fixture.submit(1) == Verdict::fresh);
       CHECK(fixture.reply(5, 1, std::string(bytes, 'x')));
       const std::uint64_t digest = fixture.table().digest(0);
@@ -216,7 +218,10 @@ TEST_CASE("a corrupt stored reply is not loaded, and changes the digest only of 
           std::byte{1};
       CHECK(fixture.load(retry) == nullptr);
       CHECK(fixture.table().corrupt_replies() == 1);
-      CHECK((fixture.table().digest(0) != digest) == is_member);
+      CHECK(alarm.is_raised());
+
+      if (is_exposed) fixture.table().expose_corruption();
+      CHECK((fixture.table().digest(0) != digest) == is_exposed);
       CHECK(fixture.save().digest != fixture.table().digest(0));  // The snapshot cannot pass verification.
     }
   }

@@ -261,14 +261,14 @@ class CClient {
     if (!start) return misuse(fmt::format("invalid start '{}'; use end, oldest or the position of an event", from));
     wire::FrameHeader header{.kind = wire::FrameKind::subscribe};
     const auto encoded = LOCKSTEP_TRY(encode(header, target, nullptr, 0));
-    return subscriber.add(header, encoded, *start);
+    return subscriber.add(header, encoded, *start, std::chrono::steady_clock::now());
   }
 
   ClientResult<std::uint64_t> watch(const Target& target, const void* payload, std::uint32_t bytes) {
     Subscriber& subscriber = LOCKSTEP_TRY(core())->subscriber();
     wire::FrameHeader header{.kind = wire::FrameKind::watch};
     const auto encoded = LOCKSTEP_TRY(encode(header, target, payload, bytes));
-    return subscriber.add(header, encoded, StreamPosition{});
+    return subscriber.add(header, encoded, StreamPosition{}, std::chrono::steady_clock::now());
   }
 
   ClientResult<bool> process(std::int32_t timeout_ms) {

@@ -80,7 +80,7 @@ ClientResult<std::uint64_t> AsyncClient::subscribe(const Address& actor, std::st
   LOCKSTEP_TRY(require_owner());
   wire::FrameHeader header{.kind = wire::FrameKind::subscribe, .message_type = name_id(stream)};
   const auto target = client::address_frame(header, actor, {}, parts_->scratch);
-  return parts_->core.subscriber().add(header, target, start);
+  return parts_->core.subscriber().add(header, target, start, std::chrono::steady_clock::now());
 }
 
 ClientResult<std::uint64_t> AsyncClient::watch_encoded(const Address& actor, std::uint32_t message_type,
@@ -88,7 +88,7 @@ ClientResult<std::uint64_t> AsyncClient::watch_encoded(const Address& actor, std
   LOCKSTEP_TRY(require_owner());
   wire::FrameHeader header{.kind = wire::FrameKind::watch, .message_type = message_type};
   const auto target = client::address_frame(header, actor, payload, parts_->scratch);
-  return parts_->core.subscriber().add(header, target, StreamPosition{});
+  return parts_->core.subscriber().add(header, target, StreamPosition{}, std::chrono::steady_clock::now());
 }
 
 std::optional<SubscriptionItem> AsyncClient::next_item() {

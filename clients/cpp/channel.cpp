@@ -9,6 +9,7 @@
 #include <random>
 #include <string>
 #include <system_error>
+#include <vector>
 
 #include "base/text.hpp"
 #include "clients/cpp/socket.hpp"
@@ -57,8 +58,7 @@ Channel::Channel(Shared& shared, OnResponse on_response)
       session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout,
                 longest_pause_of(shared.options), std::random_device()()},
                shared.options.min_release),
-      tokens_(shared.options.security, std::random_device()()),
-      backoff_(std::random_device()()) {
+      tokens_(shared.options.security, std::random_device()()) {
   session_.add_capabilities(wire::capability_rate_limits);
   if (shared.uses_json) session_.add_capabilities(wire::capability_json);
   session_.set_expiry_ms(
@@ -68,18 +68,24 @@ Channel::Channel(Shared& shared, OnResponse on_response)
 
 bool Channel::process(Instant now, bool is_needed) {
   if (shared_.cluster_tag != 0) session_.expect_cluster(shared_.cluster_tag);
+  if (has_no_compatible_node()) incompatible_nodes_.clear();
   deliver_responses();
-  if (!socket_ && !attempt_ && is_needed && now >= next_attempt_at()) plan_attempt(now);
+  if (!socket_ && !attempt_ && is_needed && now >= tokens_.ready_at()) plan_attempt(now);
   if (!socket_ && attempt_ && now >= attempt_->start_at) dial(now);
   if (!socket_) return false;
   const bool has_read = transfer(now);
   if (session_.state() == Session::State::handshaking) {
-    if (now >= attempt_->handshake_by) session_.on_disconnected("timed out");
+    if (now >= attempt_->handshake_by) {
+      ++silent_handshakes_;
+      session_.on_disconnected("timed out");
+    }
   } else if (attempt_ && session_.is_connected()) {
     attempt_.reset();
     ++handshakes_;
     tokens_.on_accepted();
+    silent_handshakes_ = 0;
     foreign_nodes_.clear();
+    incompatible_nodes_.clear();
   }
   if (session_.is_connected())
     watch(socket_->descriptor(), EPOLLIN | (socket_->wants_write(is_write_blocked_) ? std::uint32_t{EPOLLOUT} : 0U));
@@ -96,7 +102,7 @@ Instant Channel::deadline(bool is_needed) const {
   }
   if (connector_) return connector_->deadline();
   if (attempt_) return attempt_->start_at;
-  return is_needed && !has_failed() ? next_attempt_at() : Instant::max();
+  return is_needed && !has_failed() ? tokens_.ready_at() : Instant::max();
 }
 
 void Channel::close(Instant now) {
@@ -111,20 +117,33 @@ ClientError Channel::error() const {
   if (has_failed()) return session_.error();
   if (const auto& rejection = tokens_.rejection())
     return {.code = rejection->code, .message = rejection->message + no_newer_token};
-  if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
+
+  const std::string text = problems();
   ClientError error =
-      make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
+      make_error(ClientError::Kind::closed, text.empty() ? "timed out waiting for a reply from the node" : text);
+  for (const auto& [node, rejection] : rejections_)
+    if (is_node_state(rejection.code) && error.code != wire::WireError::halted) error.code = rejection.code;
   if (2 * foreign_nodes_.size() > 1 + shared_.options.others.size()) error.code = wire::WireError::wrong_cluster;
   return error;
 }
 
-Instant Channel::next_attempt_at() const {
-  return std::max(retry_at_, tokens_.ready_at());
+ClientError Channel::connect_error() const {
+  ClientError failure = error();
+  if (failure.code == wire::WireError::token_expired) failure.kind = ClientError::Kind::rejected;
+  if (failure.kind == ClientError::Kind::closed) failure.kind = ClientError::Kind::unreachable;
+  return failure;
+}
+
+std::string Channel::problems() const {
+  std::vector<std::string_view> texts;
+  for (const auto& [node, rejection] : rejections_) texts.push_back(rejection.message);
+  for (const auto& [node, text] : errors_) texts.push_back(text);
+  return join(texts, "; ", [](std::string_view text) { return std::string(text); });
 }
 
 /// Gives the session the token for its next attempt. Returns false if the attempt must wait for another token.
 bool Channel::prepare_token(Instant now) {
-  constexpr int first_round_retries = 5;
+  constexpr int first_handshake_retries = 5;
   const bool has_function = static_cast<bool>(shared_.options.security.current_token);
   const auto unix_time = std::chrono::floor<std::chrono::seconds>(std::chrono::system_clock::now().time_since_epoch());
   const bool is_fresh = tokens_.refresh(now, unix_time);
@@ -135,16 +154,17 @@ bool Channel::prepare_token(Instant now) {
   const bool is_undecided = !tokens_.was_accepted() && error().code == wire::WireError::unauthenticated;
   const bool needs_another = has_function && lacks_token(now) && !is_undecided;
   shared_.lacks_token |= needs_another;
-  has_tried_all_ |= needs_another || tokens_.retries() > first_round_retries;
+  has_given_up_ |= needs_another || tokens_.retries() > first_handshake_retries;
   return is_worth_trying || !has_function;  // The session fails if its constant token has expired.
 }
 
 void Channel::plan_attempt(Instant now) {
   if (has_failed() || !prepare_token(now)) return;
   attempt_ = session_.next_attempt(now, Instant::max());
-  if (attempt_) return;
-  if (!may_await_key_) has_tried_all_ = true;
-  retry_at_ = now + backoff_.next(std::chrono::milliseconds(100), longest_pause_of(shared_.options));
+  // The only node may just be slow, so each timeout gives it more time.
+  constexpr int max_extensions = 4;
+  if (attempt_ && shared_.nodes.size() == 1)
+    attempt_->handshake_by += shared_.options.silence_timeout * std::min(silent_handshakes_, max_extensions);
 }
 
 void Channel::dial(Instant now) {
@@ -161,6 +181,7 @@ void Channel::dial(Instant now) {
     return session_.on_connected();
   }
   errors_[node_] = outcome->error();
+  incompatible_nodes_.erase(node_);
   session_.on_disconnected(outcome->error());
   attempt_.reset();
 }
@@ -180,22 +201,43 @@ bool Channel::transfer(Instant now) {
 
 void Channel::deliver_responses() {
   while (const auto response = session_.next_response()) {
-    if (response->kind != Response::Kind::error) errors_.clear();
+    if (response->kind != Response::Kind::error) {
+      errors_.clear();
+      rejections_.clear();
+    }
     on_response_(*response);
   }
+  record_rejection();
   if (shared_.cluster_tag == 0) shared_.cluster_tag = session_.cluster_tag();
   shared_.nodes.learn(session_.take_members());
   session_.set_nodes(shared_.nodes.size());
 }
 
+void Channel::record_rejection() {
+  std::optional<ClientError> rejection = session_.take_rejection();
+  if (!rejection) return;
+  const auto& [host, port] = shared_.nodes[node_].address;
+  rejection->message = fmt::format("{} answered: {}", address_text(host, port), rejection->message);
+  rejections_[node_] = std::move(*rejection);
+}
+
 void Channel::drop_socket() {
-  may_await_key_ |= session_.error().code == wire::WireError::overload && tokens_.token().contains('.');
   if (session_.needs_token()) tokens_.on_rejected(session_.error(), /*is_handshake=*/attempt_.has_value());
   if (session_.error().code == wire::WireError::wrong_cluster && node_ <= shared_.options.others.size())
     foreign_nodes_.insert(node_);
   const auto& [host, port] = shared_.nodes[node_].address;
   errors_[node_] = fmt::format("{} {} failed: {}", attempt_ ? "handshake with" : "connection to",
                                address_text(host, port), session_.error().message);
+  const auto rejection = rejections_.find(node_);
+  if (rejection != rejections_.end() && rejection->second.code == session_.error().code) errors_.erase(node_);
+
+  // After a handshake has succeeded, the TLS settings are known to be right, and a node's operator may repair it.
+  if (session_.is_node_incompatible() || (handshakes_ == 0 && socket_->has_tls_mismatch()))
+    incompatible_nodes_.insert(node_);
+  else
+    incompatible_nodes_.erase(node_);
+  has_given_up_ |= has_no_compatible_node();
+
   unwatch();
   socket_.reset();
   attempt_.reset();

@@ -112,20 +112,27 @@ class Channel {
   [[nodiscard]] const Session& session() const { return session_; }
   [[nodiscard]] bool is_ready() const { return session_.state() == Session::State::ready; }
   [[nodiscard]] bool has_failed() const { return session_.state() == Session::State::failed; }
-  /// Returns true until a handshake has succeeded or every node has been tried once.
-  [[nodiscard]] bool is_in_first_round() const { return handshakes_ == 0 && !has_tried_all_ && !has_failed(); }
+  /// Returns true until a handshake has succeeded, or an error has shown that waiting for one is useless.
+  [[nodiscard]] bool awaits_first_handshake() const { return handshakes_ == 0 && !has_given_up_ && !has_failed(); }
+  /// Returns true if process() has just found that no known node is compatible with the client. The caller then fails
+  /// its waiting calls. A later call tries the nodes again.
+  [[nodiscard]] bool has_no_compatible_node() const { return incompatible_nodes_.size() == shared_.nodes.size(); }
   /// Returns the number of connections that have completed their handshake.
   [[nodiscard]] std::uint64_t handshakes() const { return handshakes_; }
-  /// Returns the final error if the channel has failed, or else the latest error of each node.
+  /// Returns the final error if the channel has failed, or else an error with the text of problems().
   [[nodiscard]] ClientError error() const;
+  /// Returns the error of a client that has had no handshake.
+  [[nodiscard]] ClientError connect_error() const;
+  /// Describes the failures since the last reply, or returns "". The errors that nodes have sent come first.
+  [[nodiscard]] std::string problems() const;
 
  private:
-  [[nodiscard]] Instant next_attempt_at() const;
   [[nodiscard]] bool prepare_token(Instant now);
   void plan_attempt(Instant now);
   void dial(Instant now);
   bool transfer(Instant now);
   void deliver_responses();
+  void record_rejection();
   void drop_socket();
   void watch(int descriptor, std::uint32_t events);
   void unwatch();
@@ -134,16 +141,16 @@ class Channel {
   OnResponse on_response_;
   Session session_;
   TokenCache tokens_;
-  Backoff backoff_;                        ///< For retry_at_.
   std::optional<ConnectAttempt> attempt_;  ///< Set until the handshake succeeds or the attempt fails.
   std::optional<Connector> connector_;
   std::optional<ClientSocket> socket_;
-  std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
-  Instant retry_at_;      ///< When to try all nodes again. Set if no node was ever reached.
-  bool has_tried_all_ = false;
-  bool may_await_key_ = false;  // A node has answered a signed token with overload, as it does until it has the key.
+  std::size_t node_ = 0;       ///< Index of the node of the latest attempt.
+  bool has_given_up_ = false;  ///< See awaits_first_handshake().
+  int silent_handshakes_ = 0;  ///< The number of handshakes in a row that have timed out.
   std::uint64_t handshakes_ = 0;
-  std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
+  std::map<std::size_t, ClientError> rejections_;  ///< The latest error that each node has sent since the last reply.
+  std::map<std::size_t, std::string> errors_;  ///< The failure of each node's latest attempt, unless it is a rejection.
+  std::set<std::size_t> incompatible_nodes_;
   std::set<std::size_t>
       foreign_nodes_;  ///< The configured nodes that have named another cluster since the last handshake.
   bool has_more_input_ = false;

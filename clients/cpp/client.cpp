@@ -41,14 +41,10 @@ ClientResult<Client> Client::connect(const ClientOptions& options) {
   unlimited.request_timeout = std::chrono::milliseconds::max();
   Client created(LOCKSTEP_TRY(AsyncClient::create(unlimited)), options.request_timeout);
   const client::Channel& channel = created.async_.requests().channel();
-  // The first round ends after connect_timeout, unless a node asks the client to wait.
-  const auto limit = std::max(2 * options.connect_timeout, options.request_timeout);
-  std::ignore = created.run_until(limit, [&] { return !channel.is_in_first_round(); });
-  if (channel.handshakes() != 0) return created;
-  ClientError error = channel.error();
-  if (error.code == wire::WireError::token_expired) error.kind = ClientError::Kind::rejected;
-  if (error.kind == ClientError::Kind::closed) error.kind = ClientError::Kind::unreachable;
-  return std::unexpected(std::move(error));
+  const auto limit = std::max(options.connect_timeout, options.request_timeout);
+  std::ignore = created.run_until(limit, [&] { return !channel.awaits_first_handshake(); });
+  if (channel.handshakes() == 0) return std::unexpected(channel.connect_error());
+  return created;
 }
 
 Client::Client(Client&&) noexcept = default;
@@ -64,10 +60,7 @@ ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Add
 ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> queued) {
   if (!queued) return queued;
   const client::Session& session = async_.requests().session();
-  if (!run_until(request_timeout_, [&] { return !session.is_held(*queued); })) {
-    abandon(*queued);
-    return timed_out();
-  }
+  if (!run_until(request_timeout_, [&] { return !session.is_held(*queued); })) return give_up(*queued);
   // Ignore a flush error: the request is already queued and is resent on reconnect. Reporting the error would make the
   // caller retry under a new request number and execute it twice.
   if (session.output().size() >= flush_bytes) std::ignore = flush();
@@ -121,9 +114,21 @@ ClientResult<Reply> Client::collect(std::uint64_t request) {
 
 ClientResult<Reply> Client::collect_or_abandon(const ClientResult<std::uint64_t>& queued) {
   if (!queued) return std::unexpected(queued.error());
-  ClientResult<Reply> reply = collect(*queued);
-  if (!reply) abandon(*queued);
-  return reply;
+  const client::PendingRequests& pending = async_.requests().session().pending();
+  if (!run_until(request_timeout_, [&] { return !pending.contains(*queued); })) return give_up(*queued);
+  return collect(*queued);
+}
+
+/// Abandons a message whose time is over, and returns its error.
+std::unexpected<ClientError> Client::give_up(std::uint64_t request) {
+  const client::RequestChannel& requests = async_.requests();
+  const bool has_not_run =
+      requests.session().pending().is_request(request) && !requests.session().may_have_run(request);
+  ClientError error = has_not_run ? requests.channel().error() : timed_out().error();
+  if (has_not_run) error.kind = ClientError::Kind::unreachable;
+
+  abandon(request);
+  return std::unexpected(std::move(error));
 }
 
 ClientResult<Reply> Client::collect_any(std::uint64_t* failed) {
@@ -145,8 +150,7 @@ std::unexpected<ClientError> Client::timed_out() const {
   const client::RequestChannel& requests = async_.requests();
   if (requests.channel().is_ready()) {
     std::string message = "request timed out; it may or may not have executed";
-    if (const ClientError& last = requests.session().error(); last.code == wire::WireError::overload)
-      message += "; the previous connection ended with: " + last.message;
+    if (const std::string problems = requests.channel().problems(); !problems.empty()) message += "; " + problems;
     return std::unexpected(make_error(ClientError::Kind::timeout, std::move(message)));
   }
   ClientError error = requests.channel().error();

@@ -176,7 +176,7 @@ TEST_CASE("a request times out without affecting later requests") {
   CHECK(patient.request<Bump>(ref<Teller>(1), std::int64_t{2}).has_value());
 }
 
-TEST_CASE("requests fail with Kind::closed after the node stops") {
+TEST_CASE("after the node stops, a request that was never sent fails with Kind::unreachable") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(300));
   node.stop();
@@ -187,8 +187,8 @@ TEST_CASE("requests fail with Kind::closed after the node stops") {
     error = reply.error();
     break;
   }
-  CHECK(error.kind == Kind::closed);
-  CHECK(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).error().kind == Kind::closed);
+  CHECK((error.kind == Kind::closed || error.kind == Kind::unreachable));
+  CHECK(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).error().kind == Kind::unreachable);
 }
 
 TEST_CASE("send() queues requests while the node is unreachable") {
@@ -251,13 +251,15 @@ TEST_CASE("queries neither need a session nor keep one alive") {
 
 TEST_CASE("a closed port and a handshake timeout both report unreachable") {
   const std::uint16_t free_port = UnresponsiveListener().port;
-  const auto closed_port = must_fail(Client::connect({.port = free_port}));
+  constexpr std::chrono::milliseconds timeout(50);
+  const auto closed_port =
+      must_fail(Client::connect({.port = free_port, .connect_timeout = timeout, .request_timeout = timeout}));
   CHECK(closed_port.kind == Kind::unreachable);
   CHECK(closed_port.message.find(std::to_string(free_port)) != std::string::npos);
 
   const UnresponsiveListener silent;
   const auto timed_out =
-      must_fail(Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)}));
+      must_fail(Client::connect({.port = silent.port, .connect_timeout = timeout, .request_timeout = timeout}));
   CHECK(timed_out.kind == Kind::unreachable);
 }
 

@@ -106,8 +106,8 @@ class ScriptedNode {
     REQUIRE(receive().payload == "a");
   }
   void add_watch() {
-    REQUIRE(core->subscriber().add({.kind = FrameKind::watch}, std::as_bytes(std::span("q", 1)), StreamPosition{}) ==
-            1);
+    REQUIRE(core->subscriber().add({.kind = FrameKind::watch}, std::as_bytes(std::span("q", 1)), StreamPosition{},
+                                   now) == 1);
   }
   Received start_watch() {
     start();
@@ -200,7 +200,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a refusal ends a watch, with the actor's messag
 TEST_CASE_FIXTURE(ScriptedNode, "a watch fails on a node without live queries, and a large one is not sent") {
   start();
   const std::vector<std::byte> large(wire::max_watch_query_bytes + 1);
-  CHECK_FALSE(core->subscriber().add({.kind = FrameKind::watch}, large, StreamPosition{}));
+  CHECK_FALSE(core->subscriber().add({.kind = FrameKind::watch}, large, StreamPosition{}, now));
   add_watch();
   accept(0);
   CHECK(items() == "failed ");
@@ -282,6 +282,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a request waits for a new token until its timeo
 }
 
 TEST_CASE_FIXTURE(ScriptedNode, "a subscription ends if no new token arrives") {
+  options.request_timeout = 1h;
   options.security.current_token = [] { return "old"; };
   start_watch();
   send_error(0, WireError::token_expired);
@@ -293,6 +294,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a subscription ends if no new token arrives") {
 }
 
 TEST_CASE_FIXTURE(ScriptedNode, "a watch waits for the node to learn the key of a valid token") {
+  options.request_timeout = 1h;
   options.security.current_token = [] { return "e30.eyJleHAiOjQwMDAwMDAwMDB9.x"; };  // {"exp":4000000000}
   start_watch();
   send_error(0, WireError::stopping);

@@ -29,12 +29,11 @@ void RequestChannel::abandon(std::uint64_t request) {
 
 void RequestChannel::process(Instant now) {
   if (now >= session().resend_deadline()) channel_.session().resend_limited(now);
-  channel_.process(now, needs_channel());
+  process_channel(now);
   if (options_.session_timeout.count() != 0 && now >= session().heartbeat_deadline()) {
     channel_.session().send_heartbeat(now);
-    channel_.process(now, needs_channel());
+    process_channel(now);
   }
-  if (channel_.has_failed()) give_up(session().pending().numbers());
   if (now >= silence_deadline()) {
     ++silent_failovers_;
     channel_.session().fail_over("timed out waiting for a reply");
@@ -47,6 +46,11 @@ void RequestChannel::process(Instant now) {
     late.push_back(request);
   }
   give_up(late);
+}
+
+void RequestChannel::process_channel(Instant now) {
+  channel_.process(now, needs_channel());
+  if (channel_.has_failed() || channel_.has_no_compatible_node()) give_up(session().pending().numbers());
 }
 
 Instant RequestChannel::deadline() const {
@@ -76,15 +80,19 @@ void RequestChannel::give_up(std::span<const std::uint64_t> requests) {
   for (auto request = requests.rbegin(); request != requests.rend(); ++request) channel_.session().abandon(*request);
 }
 
-/// Returns the error for a request that has timed out, or whose channel has failed.
+/// Returns the error for a request that has timed out, or that no node can serve.
 ClientError RequestChannel::failure_of(std::uint64_t request) const {
   ClientError error = channel_.error();
-  const bool was_sent = session().was_sent(request);
-  if (!channel_.has_failed()) error.kind = was_sent ? ClientError::Kind::timeout : ClientError::Kind::unreachable;
-  if (was_sent && session().pending().is_request(request)) {
-    if (channel_.has_failed()) error.kind = ClientError::Kind::unknown;
+  const bool is_timeout = !channel_.has_failed() && !channel_.has_no_compatible_node();
+  if (session().may_have_run(request)) {
+    error.kind = is_timeout ? ClientError::Kind::timeout : ClientError::Kind::unknown;
     error.message += "; the request may or may not have executed";
+    return error;
   }
+
+  if (channel_.has_failed()) return error;
+  const bool is_sent_query = session().was_sent(request) && !session().pending().is_request(request);
+  error.kind = is_timeout && is_sent_query ? ClientError::Kind::timeout : ClientError::Kind::unreachable;
   return error;
 }
 

@@ -48,10 +48,11 @@ class RequestChannel {
   };
 
   [[nodiscard]] bool needs_channel() const {
-    return !session().pending().empty() || channel_.is_in_first_round() || session().needs_heartbeats();
+    return !session().pending().empty() || channel_.awaits_first_handshake() || session().needs_heartbeats();
   }
   [[nodiscard]] Instant silence_deadline() const;
   [[nodiscard]] ClientError failure_of(std::uint64_t request) const;
+  void process_channel(Instant now);
   void on_response(const Response& response);
   void give_up(std::span<const std::uint64_t> requests);
 

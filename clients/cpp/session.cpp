@@ -45,7 +45,7 @@ std::optional<std::string> json_member(std::string_view text, std::string_view s
 ClientError::Kind kind_of(WireError code) {
   if (code == WireError::trapped) return ClientError::Kind::trapped;
   if (code == WireError::incomplete) return ClientError::Kind::incomplete;
-  if (code == WireError::halted || code == WireError::pending) return ClientError::Kind::unknown;
+  if (code == WireError::pending) return ClientError::Kind::unknown;
   return code == WireError::reply_lost ? ClientError::Kind::reply_lost : ClientError::Kind::rejected;
 }
 
@@ -76,10 +76,10 @@ ClientError Response::to_error() const {
     result.trap = static_cast<TrapKind>(error.detail);
     result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
   }
-  // Both texts below follow the node's message "this node is not the leader".
   if (error.code == WireError::not_leader && error.detail != 0)
     result.message += fmt::format("; the leader is node {}", error.detail);
-  if (error.code == WireError::not_leader && error.detail == 0)
+  // A node that knows why there is no leader has another text.
+  if (error.code == WireError::not_leader && result.message.ends_with("is not the leader"))
     result.message +=
         " and knows of no leader; check with `lockstep cluster status` that a majority of the voters is running and "
         "connected";
@@ -110,13 +110,20 @@ void Session::abandon(std::uint64_t request) {
 /// Appends the unsent messages to the output buffer, in order. Stops at a request that would exceed the limit on
 /// requests in flight.
 void Session::transmit() {
+  if (reason_to_leave_) [[unlikely]]
+    return;
   for (; first_unsent_ != pending_.next_number() && is_established() && !is_held(first_unsent_); ++first_unsent_) {
     if (!pending_.contains(first_unsent_)) continue;
     if (pending_.payload_bytes(first_unsent_) > payload_limit_)
       drop(first_unsent_, Response::Kind::too_large);
     else
-      pending_.append_to(output_, first_unsent_);
+      send_attempt(first_unsent_);
   }
+}
+
+void Session::send_attempt(std::uint64_t number) {
+  pending_.append_to(output_, number);
+  if (id_ != 0) pending_.count_attempt(number);
 }
 
 void Session::drop(std::uint64_t request, Response::Kind why) {
@@ -124,18 +131,49 @@ void Session::drop(std::uint64_t request, Response::Kind why) {
   dropped_.push_back({.kind = why, .request = request});
 }
 
-/// Keeps a rate-limited request pending for resend_limited().
-void Session::defer(const Response& response) {
+/// Handles the error for a pending message. Returns true if the message stays pending, and will be sent again.
+bool Session::keep_for_retry(const Response& response) {
+  const WireError code = response.error.code;
+  const std::uint64_t number = response.request;
+  // The rate limit says nothing about an earlier attempt.
+  if (code == WireError::rate_limited && pending_.attempts(number) > 1) {
+    defer(number, response.retry_after());
+    return true;
+  }
+
+  if (code == WireError::overload) {
+    if ((capabilities_ & wire::capability_rate_limits) == 0) return false;
+    rejection_ = response.to_error();
+    pending_.withdraw_attempt(number);
+    defer(number, search_.overload_pause(silent_since_));
+    return true;
+  }
+
+  // A node that was halted during the handshake has granted no session.
+  const bool lacks_session = code == WireError::no_session && id_ == 0;
+  if (!is_node_state(code) && !lacks_session) return false;
+  rejection_ = response.to_error();
+  if (is_connected()) reason_to_leave_ = rejection_;
+  return true;
+}
+
+/// Keeps a message pending for resend_limited().
+void Session::defer(std::uint64_t number, Instant::duration pause) {
   if (!is_connected()) return;  // The next handshake resends it.
-  limited_.insert(response.request);
-  limited_for_ = response.retry_after();
-  resend_at_ = silent_since_ + limited_for_;  // on_read() set silent_since_ when this error arrived.
+  limited_.insert(number);
+  limited_for_ = pause;
+  resend_at_ = silent_since_ + limited_for_;  // on_read() set silent_since_ when the error arrived.
+}
+
+/// Leaves the node once it has answered the stale queries, which even a halted node serves.
+void Session::leave_if_drained() {
+  if (!pending_.has_stale_query_before(first_unsent_)) leave_node(*reason_to_leave_);
 }
 
 void Session::resend_limited(Instant now) {
   for (int resent = 0; resent != limited_frames_per_wait && !limited_.empty(); ++resent) {
     const std::uint64_t number = limited_.extract(limited_.begin()).value();
-    if (pending_.contains(number)) pending_.append_to(output_, number);
+    if (pending_.contains(number)) send_attempt(number);
   }
   resend_at_ = limited_.empty() ? now : now + limited_for_;
   transmit();
@@ -147,20 +185,20 @@ std::optional<Response> Session::next_response() {
     // A node may accept the handshake and then immediately send an error. So report the handshake to the leader search
     // as a success only after all received frames have been read.
     if (!frame && is_established()) search_.on_handshake();
+    if (!frame && reason_to_leave_) [[unlikely]]
+      leave_if_drained();
     if (!frame || state_ == State::failed) return std::nullopt;
     const wire::FrameHeader& header = frame->header;
     if (header.kind == FrameKind::reply || header.kind == FrameKind::stream_item ||
         (header.kind == FrameKind::error && header.request != 0)) {
       Response response = decode_response(*frame);
-      if (header.kind == FrameKind::error && was_resent(header.request)) [[unlikely]] {
-        // These two errors say nothing about the earlier attempt.
-        if (response.error.code == WireError::no_session) response.kind = Response::Kind::expired;
-        if (response.error.code == WireError::rate_limited) {
-          defer(response);
-          continue;
-        }
+      if (header.kind == FrameKind::error && pending_.contains(header.request)) [[unlikely]] {
+        if (keep_for_retry(response)) continue;
+        // This error says nothing about an earlier attempt.
+        if (response.error.code == WireError::no_session && pending_.attempts(header.request) > 1)
+          response.kind = Response::Kind::expired;
       }
-      response.spans_upgrade = header.request < first_request_of_release_ && pending_.is_request(header.request);
+      response.spans_upgrade = header.request < first_request_of_release_ && may_have_run(header.request);
       response.was_pending = pending_.erase(header.request);
       if (response.was_pending || header.kind != FrameKind::error) search_.on_reply();
       transmit();
@@ -216,20 +254,31 @@ void Session::on_connected() {
   hellos_.clear();
   token_ = next_token_;
   has_token_expired_ = false;
+  is_node_incompatible_ = false;
   send_hello(State::handshaking, attempt_at_);
 }
 
 void Session::on_disconnected(std::string reason) {
+  is_node_incompatible_ = false;
+  if (is_established() && !search_.is_active()) search_.on_loss(silent_since_);
   end_connection(State::disconnected, make_error(ClientError::Kind::closed, std::move(reason)));
 }
 
 void Session::fail_over(std::string reason) {
   if (!search_.is_active()) search_.skip_node();
-  on_disconnected(std::move(reason));
+  end_connection(State::disconnected, make_error(ClientError::Kind::closed, std::move(reason)));
 }
 
-void Session::leave_node(std::string reason) {
-  on_connection_error({.code = WireError::not_leader, .message = std::move(reason)});
+void Session::leave_node(ClientError cause) {
+  if (!search_.is_active()) search_.on_redirect(silent_since_);
+  rejection_ = cause;
+  end_connection(State::disconnected, std::move(cause));
+}
+
+/// Disconnects from a node that this client cannot use. Other members may already run a later version.
+void Session::reject_node(std::string reason) {
+  on_disconnected(std::move(reason));
+  is_node_incompatible_ = true;
 }
 
 void Session::on_written(std::size_t bytes, Instant now) {
@@ -273,7 +322,8 @@ void Session::on_control_frame(const Frame& frame) {
       members_.assign(reinterpret_cast<const char*>(frame.payload.data()), frame.payload.size());
       return;
     case FrameKind::error:
-      return on_connection_error(decode_response(frame).to_error());
+      rejection_ = decode_response(frame).to_error();
+      return on_connection_error(*rejection_);
     case FrameKind::goodbye:
       return on_connection_error({.code = WireError::stopping, .message = "the node is stopping"});
     default:
@@ -305,19 +355,16 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
   confirmed_until_ = sent_at + std::chrono::milliseconds(node_.session_expiry_ms);
   if (state_ == State::handshaking) fastest_handshake_ = std::min(fastest_handshake_, silent_since_ - sent_at);
   if (node_.schema_id != previous_schema) first_request_of_release_ = first_unsent_;
-  // Disconnect and retry instead of failing, because other members may already run the required release.
   if (node_.release < min_release_)
-    return on_disconnected("the node runs release " + std::to_string(node_.release) +
-                           ", but this client needs release " + std::to_string(min_release_) +
-                           "; upgrade the nodes first");
+    return reject_node("the node runs release " + std::to_string(node_.release) + ", but this client needs release " +
+                       std::to_string(min_release_) + "; upgrade the nodes first");
   const bool uses_json = (capabilities_ & wire::capability_json) != 0;
   if (uses_json && (node_.capabilities & wire::capability_json) == 0)
-    return on_disconnected("the node does not accept JSON payloads; upgrade it to lockstep 0.4 or later");
+    return reject_node("the node does not accept JSON payloads; upgrade it to lockstep 0.4 or later");
   payload_limit_ = uses_json ? 2 * std::uint64_t{node_.max_payload_bytes} + 4096 : node_.max_payload_bytes;
   if (std::exchange(state_, State::ready) == State::handshaking) {
-    first_request_of_connection_ = first_unsent_;
     for (const std::uint64_t number : pending_.numbers())
-      if (was_sent(number)) pending_.append_to(output_, number);
+      if (was_sent(number)) send_attempt(number);
   }
   transmit();
   if (needs_session_ && !session_requested_) send_hello(State::opening_session, silent_since_);
@@ -326,11 +373,14 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
 void Session::on_connection_error(ClientError cause) {
   switch (cause.code) {
     case WireError::no_session:
-      // Sent requests may have executed, so they must not be resent in a new session. Queries stay pending.
+      // A request that may have executed must not be resent in a new session. The other messages stay pending.
       id_ = 0;
-      while (was_sent(pending_.oldest_request())) drop(pending_.oldest_request(), Response::Kind::expired);
+      for (const std::uint64_t number : pending_.numbers())
+        if (may_have_run(number)) drop(number, Response::Kind::expired);
       break;
     case WireError::not_leader:
+    case WireError::halted:
+    case WireError::behind:
       // Use silent_since_ as the current time: on_read() set it when this error arrived.
       if (state_ == State::ready && !search_.is_active()) search_.on_redirect(silent_since_);
       break;
@@ -348,9 +398,13 @@ void Session::on_connection_error(ClientError cause) {
     case WireError::token_expired:
       has_token_expired_ = true;
       break;
-    case WireError::session_moved:  // The node has handled the hello of an abandoned connection late.
     case WireError::stopping:
+      if (is_established() && !search_.is_active()) search_.on_loss(silent_since_);
+      break;
     case WireError::wrong_cluster:
+      is_node_incompatible_ = true;
+      break;
+    case WireError::session_moved:  // The node has handled the hello of an abandoned connection late.
       break;
     default:
       return end_connection(State::failed, std::move(cause));
@@ -363,6 +417,7 @@ void Session::end_connection(State next, ClientError cause) {
   if (search_.is_active()) search_.skip_node();
   state_ = next;
   error_ = std::move(cause);
+  reason_to_leave_.reset();
   limited_.clear();
   resend_at_ = {};
   output_.clear();

@@ -13,7 +13,8 @@
 ///
 /// A driver connects as next_attempt() directs, writes output(), reads into input_space(), and calls next_response()
 /// until it returns nothing. It closes its connection when is_connected() becomes false. A driver that uses no timeouts
-/// may pass a constant time. A driver that asks for capability_rate_limits also calls resend_limited().
+/// may pass a constant time. A driver that asks for capability_rate_limits also calls resend_limited(), which then
+/// resends after `overload` too.
 
 #include <algorithm>
 #include <chrono>
@@ -43,6 +44,12 @@ using Instant = std::chrono::steady_clock::time_point;
   return timeout < std::chrono::floor<std::chrono::milliseconds>(Instant::max() - now) ? now + timeout : Instant::max();
 }
 
+/// Returns true if the error describes the state of a node, so that another node or a later attempt may succeed.
+[[nodiscard]] constexpr bool is_node_state(wire::WireError code) {
+  using enum wire::WireError;
+  return code == not_leader || code == halted || code == behind || code == overload || code == stopping;
+}
+
 /// Settings of the search for the leader. ClientOptions documents the timeouts.
 struct SearchOptions {
   std::size_t nodes = 1;
@@ -66,8 +73,7 @@ class LeaderSearch {
   explicit LeaderSearch(const SearchOptions& options) : options_(options), backoff_(options.jitter_seed) {}
 
   /// Chooses the node and time of the next connection attempt. After every node has been tried, the search pauses and
-  /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
-  /// reach `deadline`.
+  /// starts over. It gives up instead, and returns nothing, if the pause would reach `deadline`.
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
     if (now < limited_until_ && deadline <= limited_until_) return std::nullopt;
     if (!searching_) {
@@ -80,7 +86,8 @@ class LeaderSearch {
     if (tried_ == options_.nodes) {
       start += pause(now);
       tried_ = 0;
-      searching_ = has_connected_ && start < deadline;
+      is_first_round_ = false;
+      searching_ = start < deadline;
       if (!searching_) return std::nullopt;
     }
     last_start_ = start;
@@ -89,7 +96,7 @@ class LeaderSearch {
     // share, because the node must commit a journal record to resume the session.
     const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
     const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
-    if (!has_connected_) return ConnectAttempt{node_, start, share, share};
+    if (is_first_round_) return ConnectAttempt{node_, start, share, share};
     const Instant limit = options_.nodes == 1 ? resume_by : start + std::min(resume_by - start, attempt_limit_);
     return ConnectAttempt{node_, start, std::min(share, limit), limit};
   }
@@ -107,12 +114,17 @@ class LeaderSearch {
   void skip_node() { node_ = (node_ + 1) % options_.nodes; }
   void on_handshake() {
     searching_ = false;
-    has_connected_ = true;
+    is_first_round_ = false;
   }
-  /// Moves to the next node when the current one accepted the handshake but later replied not_leader.
+  /// Moves to the next node when the current one accepted the handshake but later turned a request away.
   void on_redirect(Instant now) {
     if (redirects_++ == 0) begin_outage(now);
     skip_node();
+  }
+  /// Handles the end of an established connection. The node gets one more attempt, unless it has sent no reply since
+  /// the previous loss.
+  void on_loss(Instant now) {
+    if (std::exchange(has_lost_connection_, true)) on_redirect(now);
   }
   /// Makes the next attempt wait, when the current node accepted the handshake but then had no room for a request.
   void on_overload(Instant now) {
@@ -124,12 +136,21 @@ class LeaderSearch {
     searching_ = false;
     limited_until_ = until;
   }
-  void on_reply() { redirects_ = 0; }
+  void on_reply() {
+    redirects_ = 0;
+    has_lost_connection_ = false;
+    is_overloaded_ = false;
+  }
+  /// Returns the pause before a request is resent on the same connection after `overload`. It is 1/8 of the time since
+  /// the first such error, from 10 ms to 1 s.
+  [[nodiscard]] Instant::duration overload_pause(Instant now) {
+    using namespace std::chrono_literals;
+    if (!std::exchange(is_overloaded_, true)) overloaded_since_ = now;
+    return backoff_.jitter(std::clamp<Instant::duration>((now - overloaded_since_) / 8, 10ms, 1s));
+  }
 
   [[nodiscard]] bool is_active() const { return searching_; }
-  [[nodiscard]] Instant silence_deadline(Instant silent_since) const {
-    return options_.nodes == 1 ? Instant::max() : silent_since + options_.silence_timeout;
-  }
+  [[nodiscard]] Instant silence_deadline(Instant silent_since) const { return silent_since + options_.silence_timeout; }
 
  private:
   static constexpr std::chrono::milliseconds shortest_pause{5};
@@ -154,7 +175,10 @@ class LeaderSearch {
   std::size_t tried_ = 0;      ///< Number of nodes tried since the search last started over.
   std::size_t redirects_ = 0;  ///< Nodes that turned a request away since the last reply. An overload counts for all.
   bool searching_ = false;
-  bool has_connected_ = false;
+  bool is_first_round_ = true;
+  bool has_lost_connection_ = false;  ///< Since the last reply.
+  bool is_overloaded_ = false;        ///< Since the last reply.
+  Instant overloaded_since_;
   Instant outage_since_;
   Instant round_end_;
   Instant last_start_;
@@ -202,6 +226,18 @@ class PendingRequests {
     append_frame(output, header, std::as_bytes(std::span(payloads_)).subspan(at(number).offset, header.length));
   }
 
+  /// Counts an attempt that a node may execute. `number` must be pending.
+  void count_attempt(std::uint64_t number) { ++entries_[index_of(number)].attempts; }
+  /// Notes that the latest attempt has not executed. That says nothing about an earlier one. `number` must be pending.
+  void withdraw_attempt(std::uint64_t number) {
+    std::uint32_t& attempts = entries_[index_of(number)].attempts;
+    if (attempts == 1) attempts = 0;
+  }
+  /// Returns the number of counted attempts of a pending request, or 0 for anything else.
+  [[nodiscard]] std::uint32_t attempts(std::uint64_t number) const {
+    return is_request(number) ? at(number).attempts : 0;
+  }
+
   [[nodiscard]] bool contains(std::uint64_t number) const {
     const std::size_t index = index_of(number);
     return index != entries_.size() && entries_[index].header.request == number && !entries_[index].erased;
@@ -209,6 +245,13 @@ class PendingRequests {
   /// Returns true if `number` is pending and is not a query.
   [[nodiscard]] bool is_request(std::uint64_t number) const {
     return contains(number) && at(number).header.kind == wire::FrameKind::request;
+  }
+  /// Returns true if a stale query with a number below `end` is pending.
+  [[nodiscard]] bool has_stale_query_before(std::uint64_t end) const {
+    return std::ranges::any_of(entries_, [end](const Entry& entry) {
+      const bool is_stale = entry.header.kind == wire::FrameKind::query && (entry.header.flags & wire::flag_stale) != 0;
+      return is_stale && !entry.erased && entry.header.request < end;
+    });
   }
   [[nodiscard]] std::uint32_t payload_bytes(std::uint64_t number) const { return at(number).header.length; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -231,6 +274,7 @@ class PendingRequests {
   struct Entry {
     wire::FrameHeader header;
     std::size_t offset = 0;  ///< Start of the payload in payloads_.
+    std::uint32_t attempts = 0;
     bool erased = false;
   };
 
@@ -408,8 +452,8 @@ class Session {
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
   void prepare_request(Instant now);
   /// Returns true if the session handshake is done and the in-flight limit is not reached. A node that has halted after
-  /// repeated handler crashes completes the handshake without granting a session. Requests are allowed even then, so
-  /// that the caller receives the node's `halted` error.
+  /// repeated handler crashes completes the handshake without granting a session. Requests are sent even then, so
+  /// that the node's `halted` error gives the reason. They cannot execute without a session.
   [[nodiscard]] bool can_request() const { return has_room_for(pending_.next_number()); }
   /// Queues a request or query and returns its number. Queued messages move to output() in order. A request stays
   /// queued until the session is open and the request is within reply_window of the oldest unanswered request.
@@ -420,11 +464,14 @@ class Session {
   }
   /// Returns true if message `number` may have reached a node.
   [[nodiscard]] bool was_sent(std::uint64_t number) const { return number < first_unsent_; }
+  /// Returns true if `number` is a pending request that a node may have executed.
+  [[nodiscard]] bool may_have_run(std::uint64_t number) const { return pending_.attempts(number) != 0; }
   void abandon(std::uint64_t request);
   /// Returns the time at which to call resend_limited(), or Instant::max().
   [[nodiscard]] Instant resend_deadline() const { return limited_.empty() ? Instant::max() : resend_at_; }
-  /// Resends requests that the node has answered with rate_limited, but that may have executed on an earlier
-  /// connection. next_response() does not report that error for them. New requests wait until all have been resent.
+  /// Resends the messages that the node has answered with `overload`, and the requests that it has answered with
+  /// rate_limited but that may have executed earlier. next_response() does not report those errors. New requests wait
+  /// until all have been resent.
   void resend_limited(Instant now);
   /// Queues a frame that is not resent after a reconnect. The state must be `ready`.
   void send_once(const wire::FrameHeader& header, std::span<const std::byte> payload) {
@@ -453,7 +500,7 @@ class Session {
   void fail_over(std::string reason);
   /// Disconnects from a node that is reachable but rejects the client, and selects the next node. Unlike fail_over(),
   /// this delays the next attempt once every node has rejected the client.
-  void leave_node(std::string reason);
+  void leave_node(ClientError cause);
   /// Asks each node for the addresses of the members. take_members() returns each answer once.
   void discover_members() { add_capabilities(wire::capability_members); }
   [[nodiscard]] std::string take_members() { return std::exchange(members_, {}); }
@@ -471,6 +518,10 @@ class Session {
   [[nodiscard]] bool is_established() const { return state_ == State::ready || state_ == State::opening_session; }
   /// Returns the cause of the latest disconnect or failure.
   [[nodiscard]] const ClientError& error() const { return error_; }
+  /// Returns true if the latest connection has ended because the node has another cluster or too old a version.
+  [[nodiscard]] bool is_node_incompatible() const { return is_node_incompatible_; }
+  /// Returns the latest error of a node that next_response() has not reported, once.
+  [[nodiscard]] std::optional<ClientError> take_rejection() { return std::exchange(rejection_, std::nullopt); }
   /// Returns the session ID, or 0 if there is no session.
   [[nodiscard]] std::uint64_t id() const { return id_; }
   /// Returns the latest handshake reply.
@@ -484,10 +535,11 @@ class Session {
   }
   void transmit();
   void drop(std::uint64_t request, Response::Kind why);
-  [[nodiscard]] bool was_resent(std::uint64_t number) const {
-    return number < first_request_of_connection_ && pending_.is_request(number);
-  }
-  void defer(const Response& response);
+  void send_attempt(std::uint64_t number);
+  [[nodiscard]] bool keep_for_retry(const Response& response);
+  void defer(std::uint64_t number, Instant::duration pause);
+  void leave_if_drained();
+  void reject_node(std::string reason);
   void send_hello(State next, Instant now);
   void on_control_frame(const Frame& frame);
   void on_hello_ok(std::span<const std::byte> payload);
@@ -517,6 +569,7 @@ class Session {
   Instant last_request_at_;
   Instant last_heartbeat_at_;  ///< A request does not count, because it may never reach the journal.
   ClientError error_;
+  std::optional<ClientError> rejection_;
   Instant confirmed_until_;
   std::uint64_t cluster_tag_ = 0;
   Instant::duration fastest_handshake_ = Instant::duration::max();
@@ -525,9 +578,11 @@ class Session {
   Instant attempt_at_;
   std::string token_;
   bool has_token_expired_ = false;
-  std::uint64_t first_request_of_connection_ = 0;  ///< Requests with lower numbers were sent on an earlier connection.
-  std::set<std::uint64_t> limited_;                ///< The requests that wait for resend_limited().
-  std::chrono::milliseconds limited_for_{0};
+  bool is_node_incompatible_ = false;
+  /// Set once the node has turned a message away. The connection then stays only for the stale queries in flight.
+  std::optional<ClientError> reason_to_leave_;
+  std::set<std::uint64_t> limited_;  ///< The requests that wait for resend_limited().
+  Instant::duration limited_for_{};
   Instant resend_at_;
   std::vector<Instant> hellos_;  ///< For each unanswered hello, a time before it was sent.
   FrameReader reader_;

@@ -173,7 +173,7 @@ TEST_CASE_FIXTURE(Fixture, "session expiry fails pending requests, ignores their
   CHECK(written() == "2-0:q ");
 }
 
-TEST_CASE_FIXTURE(Fixture, "the first connection tries each node once within the connect timeout") {
+TEST_CASE_FIXTURE(Fixture, "the first connection tries each node within the connect timeout, and then starts over") {
   for (std::size_t node = 0; node < 3; ++node) {
     const ConnectAttempt planned = dial();
     now += 100ms;
@@ -181,7 +181,9 @@ TEST_CASE_FIXTURE(Fixture, "the first connection tries each node once within the
     CHECK((planned.handshake_by == now));
     session.on_disconnected("timed out");
   }
-  CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
+  const ConnectAttempt again = attempt();
+  CHECK(again.node == 0);
+  CHECK((again.start_at > now));
 }
 
 TEST_CASE_FIXTURE(Fixture, "the reconnect backoff grows with the length of the outage") {
@@ -229,9 +231,48 @@ TEST_CASE("pauses stay short during a failover, and then grow to seconds unless 
 }
 
 TEST_CASE("a rejection by a node that knows no leader says what to check") {
-  Response response{};
-  response.error.code = WireError::not_leader;
+  Response response{.error = {WireError::not_leader}, .text = "this node is not the leader"};
   CHECK(response.to_error().message.contains("majority of the voters"));
+  response.text = "two members have halted";
+  CHECK(response.to_error().message == response.text);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a client leaves a halted node after its stale queries, and the request has not run") {
+  session.prepare_request(now);
+  dial();
+  accept(0);
+  const std::uint64_t request = send("a");
+  const std::uint64_t stale = session.send({.kind = FrameKind::query, .flags = wire::flag_stale}, {});
+  CHECK(written() == "1-0:a 2-0: ");
+
+  CHECK(receive(FrameKind::error, request, wire::ErrorBody{WireError::halted}).empty());
+  send("q", FrameKind::query);
+  CHECK(written() == "");
+  CHECK(reply(stale).was_pending);
+  CHECK_FALSE(session.is_connected());
+  CHECK_FALSE(session.may_have_run(request));
+
+  CHECK(dial().node == 1);
+  accept(7);
+  CHECK(written() == "1-0:a 3-0:q ");
+  CHECK(session.may_have_run(request));
+}
+
+TEST_CASE_FIXTURE(Fixture, "only a request that cannot have run continues in a new session") {
+  session.add_capabilities(wire::capability_rate_limits);
+  open();
+  const std::uint64_t resent = send("a");
+  reconnect();
+  const std::uint64_t fresh = send("b");
+  for (const std::uint64_t number : {resent, fresh})
+    CHECK(receive(FrameKind::error, number, wire::ErrorBody{WireError::overload}).empty());
+
+  const auto expired = reject(WireError::no_session);
+  REQUIRE(expired.size() == 1);
+  CHECK(expired[0].request == resent);
+  dial();
+  accept(8);
+  CHECK(written() == "2-0:b ");
 }
 
 TEST_CASE_FIXTURE(Fixture, "a query tries the next node on not_leader and backs off after trying all nodes") {

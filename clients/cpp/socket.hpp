@@ -64,6 +64,8 @@ class ClientSocket {
   [[nodiscard]] bool has_buffered_input() const { return transport_->has_buffered_input(); }
   /// Returns true if the TLS handshake failed because the peer's certificate could not be verified.
   [[nodiscard]] bool has_untrusted_peer() const { return transport_->has_untrusted_peer(); }
+  /// Returns true if the connection has failed because the TLS settings of its two ends do not fit together.
+  [[nodiscard]] bool has_tls_mismatch() const { return transport_->has_tls_mismatch(); }
 
   /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);

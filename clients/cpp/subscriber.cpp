@@ -35,7 +35,7 @@ Subscriber::Subscriber(Channel::Shared& shared)
 }
 
 ClientResult<std::uint64_t> Subscriber::add(wire::FrameHeader header, std::span<const std::byte> target,
-                                            const SubscriptionStart& start) {
+                                            const SubscriptionStart& start, Instant now) {
   if (channel_.has_failed()) return std::unexpected(channel_.error());
   if (subscriptions_.size() == max_subscriptions)
     return std::unexpected(
@@ -53,6 +53,7 @@ ClientResult<std::uint64_t> Subscriber::add(wire::FrameHeader header, std::span<
     added.from.position = *position;
   else
     added.from.start = std::get<StreamStart>(start);
+  start_deadlines_.push_back({last_id_, deadline_after(now, shared_.options.request_timeout)});
   if (channel_.is_ready()) send_subscribe(added);
   return last_id_;
 }
@@ -114,8 +115,9 @@ void Subscriber::process(Instant now) {
     token_deadline_ = Instant::max();
   else if (token_deadline_ == Instant::max())
     token_deadline_ = now + token_allowance;
-  while ((channel_.has_failed() || now >= token_deadline_) && !empty())
-    end(subscriptions_.begin()->first, channel_.error());
+  const bool is_hopeless = channel_.has_failed() || channel_.has_no_compatible_node() || now >= token_deadline_;
+  while (is_hopeless && !empty()) end(subscriptions_.begin()->first, channel_.error());
+  end_late_starts();
   if (empty()) token_deadline_ = Instant::max();
 
   if (!expects_items())
@@ -126,8 +128,19 @@ void Subscriber::process(Instant now) {
     channel_.session().fail_over("timed out waiting for an event or a heartbeat");
 }
 
+void Subscriber::end_late_starts() {
+  for (; !start_deadlines_.empty(); start_deadlines_.pop_front()) {
+    const auto [id, at] = start_deadlines_.front();
+    if (!is_starting(id)) continue;
+    if (at > now_) return;
+    if (channel_.is_ready()) channel_.session().send_once({.kind = wire::FrameKind::unsubscribe, .request = id}, {});
+    end(id, channel_.error());
+  }
+}
+
 Instant Subscriber::deadline() const {
-  return std::min({channel_.deadline(!empty()), silence_deadline_, token_deadline_, resend_deadline()});
+  const Instant start_by = start_deadlines_.empty() ? Instant::max() : start_deadlines_.front().at;
+  return std::min({channel_.deadline(!empty()), silence_deadline_, token_deadline_, resend_deadline(), start_by});
 }
 
 Instant Subscriber::resend_deadline() const {
@@ -183,22 +196,13 @@ void Subscriber::on_response(const Response& response) {
   if (response.kind == Response::Kind::stream_item && response.payload.size() >= sizeof(wire::StreamItem))
     return on_item(found->second, response);
   if (response.kind == Response::Kind::reply) return on_refusal(found->second, response);
-  switch (response.error.code) {
-    case wire::WireError::not_leader:
-    case wire::WireError::halted:
-    case wire::WireError::behind:
-    case wire::WireError::overload:
-    case wire::WireError::stopping:
-      return channel_.session().leave_node(response.to_error().message);
-    case wire::WireError::rate_limited:
-      found->second.credit_bytes = 0;
-      limited_.insert(response.request);
-      limited_for_ = response.retry_after();
-      resend_at_ = now_ + limited_for_;
-      return;
-    default:
-      return end(response.request, response.to_error());
-  }
+  if (is_node_state(response.error.code)) return channel_.session().leave_node(response.to_error());
+  if (response.error.code != wire::WireError::rate_limited) return end(response.request, response.to_error());
+
+  found->second.credit_bytes = 0;
+  limited_.insert(response.request);
+  limited_for_ = response.retry_after();
+  resend_at_ = now_ + limited_for_;
 }
 
 void Subscriber::on_item(Subscription& subscription, const Response& response) {

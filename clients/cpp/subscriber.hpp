@@ -26,9 +26,9 @@ class Subscriber {
   explicit Subscriber(Channel::Shared& shared);
 
   /// Starts a subscription or a watch, and returns its number. `target` is the part of the frame's payload that follows
-  /// the wire::Subscribe or wire::Watch.
+  /// the wire::Subscribe or wire::Watch. The subscription fails unless it starts within the request timeout.
   [[nodiscard]] ClientResult<std::uint64_t> add(wire::FrameHeader header, std::span<const std::byte> target,
-                                                const SubscriptionStart& start);
+                                                const SubscriptionStart& start, Instant now);
   void unsubscribe(std::uint64_t id);
   [[nodiscard]] std::optional<SubscriptionItem> next_item();
   /// Returns true if the subscription has had no item yet.
@@ -61,6 +61,12 @@ class Subscriber {
     void read_result(SubscriptionItem& item);
   };
 
+  struct StartDeadline {
+    std::uint64_t id = 0;
+    Instant at;
+  };
+
+  void end_late_starts();
   void send_subscribe(Subscription& subscription);
   void send_credit(Subscription& subscription);
   void on_response(const Response& response);
@@ -77,6 +83,7 @@ class Subscriber {
   Channel channel_;
   std::map<std::uint64_t, Subscription> subscriptions_;
   std::deque<SubscriptionItem> items_;
+  std::deque<StartDeadline> start_deadlines_;  ///< In order of time.
   std::uint64_t last_id_ = 0;
   Instant now_;  ///< The argument of process().
   Instant silence_deadline_ = Instant::max();

@@ -94,7 +94,8 @@ void Transport::accept_tls(SSL_CTX& context) {
 
 void Transport::start_tls(const TlsContext& context, const std::string& host) {
   if (is_local_) return;
-  if (context.exposes_token(host))
+  has_tls_mismatch_ = context.exposes_token(host);
+  if (has_tls_mismatch_)
     error_ = fmt::format("cannot send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
   if (context.openssl == nullptr) return;
   create_ssl(*context.openssl);
@@ -102,8 +103,10 @@ void Transport::start_tls(const TlsContext& context, const std::string& host) {
   std::string name = context.server_name.empty() ? host : context.server_name;
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl_), name.c_str()) == 1) return;
   if (name.empty() || SSL_set1_host(ssl_, name.c_str()) != 1 ||
-      SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1)
+      SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
     error_ = fmt::format("'{}' is not a valid TLS server name", name);
+    has_tls_mismatch_ = true;
+  }
 }
 
 Transport::Transferred Transport::write(std::span<const std::byte> bytes) {
@@ -127,8 +130,10 @@ Transport::Transferred Transport::read(std::span<std::byte> into) {
   got = read_raw(into);
   const bool is_first = got != 0 && !has_received_;
   if (is_first) has_received_ = true;
-  if (is_first && got > 1 && into[0] == std::byte{SSL3_RT_ALERT} && into[1] == std::byte{SSL3_VERSION_MAJOR})
+  if (is_first && got > 1 && into[0] == std::byte{SSL3_RT_ALERT} && into[1] == std::byte{SSL3_VERSION_MAJOR}) {
+    has_tls_mismatch_ = true;
     return std::unexpected("the node requires TLS; enable TLS in the client (--tls or --tls-ca)");
+  }
   return finish(got);
 }
 
@@ -136,7 +141,10 @@ Transport::Transferred Transport::read(std::span<std::byte> into) {
 /// that the call would block.
 Transport::Transferred Transport::finish(std::size_t bytes) {
   if (bytes != 0) return bytes;
-  if (error_.empty() && ssl_ != nullptr) error_ = tls_error();
+  if (error_.empty() && ssl_ != nullptr) {
+    error_ = tls_error();
+    has_tls_mismatch_ = !error_.empty() && error_ != closed_by_node;
+  }
   if (error_.empty()) return bytes;
   return std::unexpected(error_);
 }

@@ -62,6 +62,7 @@ class Transport {
   [[nodiscard]] bool wants_write(bool has_output) const;
   [[nodiscard]] bool has_buffered_input() const;
   [[nodiscard]] bool has_untrusted_peer() const;
+  [[nodiscard]] bool has_tls_mismatch() const { return has_tls_mismatch_; }
 
   /// OpenSSL calls these functions to read and write the socket. They return 0 if the call would block or has failed.
   std::size_t read_raw(std::span<std::byte> into);
@@ -81,6 +82,7 @@ class Transport {
   std::string error_;          ///< Empty until the connection fails.
   std::uint32_t records_ = 0;  ///< Number of TLS records sent.
   bool has_received_ = false;
+  bool has_tls_mismatch_ = false;
 
   bool is_local_;
   std::optional<IpcChannel> channel_;  ///< Set once the node has sent the memory.

@@ -66,6 +66,9 @@ class ModestUser {
     const bool was_established = session.is_established();
     client_.step();
     has_lost_session |= id != 0 && id != session.id();
+    const std::optional<ClientError> rejection = client_.take_rejection();
+    if (rejection && rejection->code == wire::WireError::overload && session.is_connected())
+      violate("a request was turned away: " + rejection->message);
     if (session.is_connected()) return;
     const ClientError& error = session.error();
     if (was_established && error.message.contains("the node closed the connection"))
@@ -81,8 +84,7 @@ class ModestUser {
       return;
     }
     const ClientError& error = result.error();
-    if (!has_faults || error.code == wire::WireError::overload || error.kind == ClientError::Kind::reply_lost)
-      violate("a request failed: " + error.message);
+    if (!has_faults || error.kind == ClientError::Kind::reply_lost) violate("a request failed: " + error.message);
   }
 
   void watch() {

@@ -299,6 +299,7 @@ class GroupClient final : public RelayClient {
   bool take_change(const Address&) override { return random_() % 100 < change_percent; }
   [[nodiscard]] std::size_t in_flight() const { return deadlines_.size(); }
   [[nodiscard]] const client::Session& session() const { return session_; }
+  [[nodiscard]] std::optional<ClientError> take_rejection() { return session_.take_rejection(); }
   void set_token(const std::string& token) {
     token_ = token;
     session_.set_token(token);

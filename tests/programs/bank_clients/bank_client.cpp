@@ -279,7 +279,8 @@ class HistoryClient {
     }
   }
   static bool is_retryable(const lockstep::ClientError& error) {
-    return error.kind == lockstep::ClientError::Kind::timeout || error.kind == lockstep::ClientError::Kind::closed;
+    using enum lockstep::ClientError::Kind;
+    return error.kind == timeout || error.kind == closed || error.kind == unreachable;
   }
   static std::string result_of(const lockstep::Reply& reply) {
     if (const auto* const balance = reply.as<bank::Balance>()) return fmt::format("{}", balance->amount());

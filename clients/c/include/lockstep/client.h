@@ -98,8 +98,8 @@ const char* lockstep_last_error(const lockstep_client* client);
  *     discover               Flag, true by default. Also uses the addresses that the members report.
  *     seq                    Flag. Asks for the sequence numbers of requests.
  *     min_release            The oldest release of the application that a node may run.
- *     request_timeout_ms     Time to wait for each reply, including reconnects. The default is 10000.
- *     connect_timeout_ms     Time limit for connecting. The default is 2000.
+ *     request_timeout_ms     Time to wait for a reply, or for a subscription to start. The default is 10000.
+ *     connect_timeout_ms     Time for one attempt to connect to every member. The default is 2000.
  *     silence_timeout_ms     Time after which the client leaves a member that does not reply. The default is 2000.
  *     session_timeout_ms     If not 0, heartbeats keep the session open, and it ends after this long without one.
  *     watch_interval_ms      The least time between two results of a watch, from 20 to 1000. The default is 100. */
@@ -117,8 +117,8 @@ int32_t lockstep_start(lockstep_client* client);
 int64_t lockstep_send(lockstep_client* client, int32_t how, const char* actor, uint64_t key, const char* string_key,
                       const char* message, const void* payload, uint32_t payload_bytes);
 
-/** Subscribes to an actor's stream, and returns the subscription's number. `from` is "end", "oldest" or a position. The
- * subscription reconnects without a time limit, and neither repeats nor skips events. */
+/** Subscribes to an actor's stream, and returns the subscription's number. `from` is "end", "oldest" or a position.
+ * Once it has started, it reconnects without a time limit, and neither repeats nor skips events. */
 int64_t lockstep_subscribe(lockstep_client* client, const char* actor, uint64_t key, const char* string_key,
                            const char* stream, const char* from);
 

@@ -95,8 +95,8 @@ class AsyncClient {
   void abandon(std::uint64_t request);
 
   /// Subscribes to an actor's event stream and returns the subscription's number. The first item is `start` or
-  /// `failed`. The subscription reconnects without a time limit, and neither repeats nor skips events. A client can
-  /// have up to 4,096 subscriptions.
+  /// `failed`. It fails unless it starts within ClientOptions::request_timeout. It then reconnects without a time
+  /// limit, and neither repeats nor skips events. A client can have up to 4,096 subscriptions.
   template <class Actor, class Key>
   [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor, Key> actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end) {

@@ -41,8 +41,8 @@ namespace lockstep {
 /// without executing them twice. Functions report failures in a ClientResult. Not thread-safe: create one per thread.
 class Client {
  public:
-  /// Connects and performs the handshake. Fails with `unreachable` if no node answers, and with `rejected` if the
-  /// token has expired.
+  /// Connects and performs the handshake. Tries the nodes until ClientOptions::request_timeout, and then fails with
+  /// `unreachable`. Fails at once if no retry can help, with `rejected` if the token is invalid.
   [[nodiscard]] static ClientResult<Client> connect(const ClientOptions& options);
   // These are not inline, because g++ 12 would then warn wrongly in code that moves a Client out of its result.
   Client(Client&&) noexcept;
@@ -53,7 +53,7 @@ class Client {
   /// `M` as a query, it reads committed state and is not journaled.
   template <Message M, class Actor, class Key, class... Args>
   [[nodiscard]] ClientResult<Reply> request(Ref<Actor, Key> to, const Args&... fields) {
-    return collect_or_abandon(send<M>(to, fields...));
+    return collect_or_abandon(async_.send<M>(to, fields...));
   }
   template <Message M, class Actor, class Key>
   [[nodiscard]] ClientResult<Reply> request(Ref<Actor, Key> to, const Fields<M>& named) {
@@ -151,6 +151,7 @@ class Client {
   [[nodiscard]] ClientResult<std::uint64_t> wait_for_room(ClientResult<std::uint64_t> queued);
   [[nodiscard]] ClientResult<std::uint64_t> wait_for_start(ClientResult<std::uint64_t> subscription);
   [[nodiscard]] ClientResult<Reply> collect_or_abandon(const ClientResult<std::uint64_t>& queued);
+  [[nodiscard]] std::unexpected<ClientError> give_up(std::uint64_t request);
   [[nodiscard]] std::unexpected<ClientError> timed_out() const;
 
   AsyncClient async_;

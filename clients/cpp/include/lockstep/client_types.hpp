@@ -56,10 +56,10 @@ struct ClientOptions {
   std::uint16_t port = 0;
   /// Other cluster members. The client tries them in order when a node is unreachable or is not the leader.
   std::vector<NodeAddress> others = {};
-  std::chrono::milliseconds connect_timeout{2'000};   ///< Time limit for connecting, including the handshake.
-  std::chrono::milliseconds request_timeout{10'000};  ///< Time to wait for each reply, including reconnects.
-  /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if the
-  /// client knows only one node. Subscriptions wait 3 s longer, to allow for the interval between heartbeats.
+  std::chrono::milliseconds connect_timeout{2'000};   ///< Time for one attempt to connect to every node.
+  std::chrono::milliseconds request_timeout{10'000};  ///< Time limit of a call, including its retries.
+  /// The client reconnects, to the next node if it knows one, if a reply is pending and no data arrives for this
+  /// long. Subscriptions wait 3 s longer, to allow for the interval between heartbeats.
   std::chrono::milliseconds silence_timeout{2'000};
   /// The oldest application release that a node may run. The client rejects a node with an older release, because that
   /// node would ignore newer message fields.
@@ -85,20 +85,20 @@ struct ClientOptions {
 /// taken effect. An actor's refusal of a request is not an error; see Reply::is_refusal().
 struct ClientError {
   enum class Kind {
-    unreachable,  ///< No node could be reached in time. Nothing was sent.
+    unreachable,  ///< No node served the call in time. Nothing was executed.
     timeout,      ///< No reply arrived in time. The request may still execute.
     closed,       ///< Reconnecting failed. Pending requests stay in flight.
     rejected,     ///< The request was not executed. See `code`.
     trapped,      ///< The handler failed and its changes were rolled back.
     incomplete,   ///< The request's handler took effect, but a later handler that the request triggered failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache or to convert.
-    /// The request may or may not have executed: its session expired, the node halted, or the node was upgraded to a
+    /// The request may or may not have executed: its session expired, or the node was upgraded to a
     /// release that rejects the message. If `code` is `pending`, it has begun and may still complete.
     unknown,
     misuse,  ///< The message is invalid or too large, the request is not in flight, or the process has forked.
   };
   Kind kind = Kind::closed;
-  wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
+  wire::WireError code{};          ///< The node's error code, if any. After a timeout, it says why no node served.
   TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped` or `incomplete`.
   std::string message = {};
   std::uint64_t seq = 0;                     ///< See Reply::seq().

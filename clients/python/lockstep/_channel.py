@@ -4,6 +4,7 @@
 import abc
 import asyncio
 import math
+import ssl
 import time
 from collections.abc import Callable
 from typing import NamedTuple
@@ -29,6 +30,11 @@ _CAPABILITIES = (
 MEMBER_ERRORS = (Code.NOT_LEADER, Code.OVERLOAD, Code.STOPPING, Code.HALTED, Code.BEHIND)
 # An outage continues from one call to the next, unless the channel has rested for this long.
 _FORGET_OUTAGE_AFTER_S = 10
+
+
+def _is_tls_mismatch(error: Exception) -> bool:
+    lost_connection = ssl.SSLEOFError, ssl.SSLSyscallError, ssl.SSLZeroReturnError
+    return isinstance(error, ssl.SSLError) and not isinstance(error, lost_connection)
 
 
 class Timeouts(NamedTuple):
@@ -57,7 +63,8 @@ class Channel(abc.ABC):
         self._failed_at = -math.inf
         # These describe the time since a member last sent a result. `_outage_since` is None if nothing has failed.
         self._outage_since: float | None = None
-        self._errors: dict[str, Exception] = {}
+        self._errors: dict[str, Exception] = {}  # The failure of the latest attempt at each URL.
+        self._rejections: dict[str, Exception] = {}  # The latest error that each member has sent.
         self._backoff = Backoff()
         self._patience = 1.0  # Multiplies the silence timeout, so that a slow handler can eventually finish.
         # These describe the current connection.
@@ -113,6 +120,7 @@ class Channel(abc.ABC):
 
     async def _run(self) -> None:
         self._errors.clear()
+        self._rejections.clear()
         if self._outage_since is None or time.monotonic() - self._failed_at > _FORGET_OUTAGE_AFTER_S:
             self._outage_since, self._backoff = time.monotonic(), Backoff()
         if self._members.tokens.can_renew:
@@ -164,9 +172,10 @@ class Channel(abc.ABC):
         """Chooses the next member, and returns the seconds to wait. Raises the error if no retry can help."""
         error, then = ending.error, ending.then
         self._failed_at = time.monotonic()
-        self._errors[url] = error
+        self._store_error(url, error)
         if then == "declined":
             self._check_response(url, error)
+        self._check_tls()
         if then == "fail" or self._is_final(url, error):
             raise error
         if isinstance(error, TimeoutError) and self._patient_timeout() < self._timeouts.call:
@@ -198,6 +207,12 @@ class Channel(abc.ABC):
         elif not is_transient(error):
             raise error
 
+    def _check_tls(self) -> None:
+        """Raises an error if the client has never connected, and its TLS settings fit no member."""
+        mismatched = [url for url, error in self._errors.items() if _is_tls_mismatch(error)]
+        if not self._has_connected and self._members.are_all(mismatched):
+            raise Unavailable(f"TLS failed; check the trusted CAs and the host names{self._describe_errors()}")
+
     def _is_final(self, url: str, error: Exception) -> bool:
         """Returns true if the channel should give up after an error from `url` that it would normally retry."""
         return is_wrong_cluster(error) and self._members.is_last_of_cluster(url)
@@ -205,8 +220,13 @@ class Channel(abc.ABC):
     def _outage(self) -> float:
         return 0 if self._outage_since is None else time.monotonic() - self._outage_since
 
-    def _record_failure(self, url: str, error: Exception) -> None:
+    def _store_error(self, url: str, error: Exception) -> None:
         self._errors[url] = error
+        if isinstance(error, RequestFailed) and error.code != "unexpected_response":
+            self._rejections[url] = error
+
+    def _record_failure(self, url: str, error: Exception) -> None:
+        self._store_error(url, error)
         if self._outage_since is None:
             self._outage_since = time.monotonic()
 
@@ -215,10 +235,15 @@ class Channel(abc.ABC):
             self._outage_since, self._patience = None, 1.0
             self._backoff = Backoff()
             self._errors.clear()
+            self._rejections.clear()
+
+    def _describe_errors(self) -> str:
+        """The errors that members have sent come first, because they say more than a failed connection."""
+        others = [(url, error) for url, error in self._errors.items() if error is not self._rejections.get(url)]
+        return "".join(f"; {url}: {str(error) or 'timed out'}" for url, error in [*self._rejections.items(), *others])
 
     def _timeout_reason(self) -> str:
-        errors = "".join(f"; {url}: {str(error) or 'timed out'}" for url, error in self._errors.items())
-        return f"no reply within {self._timeouts.call:g} s{errors}{self._members.timeout_advice()}"
+        return f"no reply within {self._timeouts.call:g} s{self._describe_errors()}{self._members.timeout_advice()}"
 
     # The current connection.
 

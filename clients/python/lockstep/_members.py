@@ -17,6 +17,16 @@ def is_transient(error: BaseException) -> bool:
     return not isinstance(error, RequestFailed) or error.status in (429, 502, 503, 504)
 
 
+def _check_address(url: str) -> None:
+    parts = urlsplit(url)
+    try:
+        is_valid = parts.hostname and parts.port != 0
+    except ValueError:  # The port is not a number, or is too large.
+        is_valid = False
+    if not is_valid:
+        raise ValueError(f"invalid URL {url!r}; use a host and a port, such as http://127.0.0.1:8080")
+
+
 class Members:
     """The known cluster members and the credentials for them. All connections of a client share it.
     Only the thread of the client's event loop changes it.
@@ -36,6 +46,8 @@ class Members:
         schemes = {url.partition("://")[0] for url in self._seeds}
         if schemes not in ({"http"}, {"https"}):
             raise ValueError(f"invalid URLs {urls!r}; all must start with http://, or all with https://")
+        for url in self._seeds:
+            _check_address(url)
         if tls and schemes == {"http"}:
             raise ValueError("the tls argument requires URLs that start with https://")
         self.tls = (tls or ssl.create_default_context()) if schemes == {"https"} else None

@@ -15,7 +15,7 @@ from . import _wire as wire
 from ._backoff import jitter
 from ._connection import Ending
 from ._errors import OutcomeUnknown, Unavailable, copy_of, request_failed
-from ._channel import Channel, Timeouts
+from ._channel import MEMBER_ERRORS, Channel, Timeouts
 from ._members import Members
 from ._messages import Reply, decode_reply, refusal_of
 from ._wire import Capability, Code, Kind
@@ -112,6 +112,9 @@ class Requester(Channel):
         self._hello_at = 0.0
         self._has_asked_for_session = False
         self._is_opening = False
+        self._stale_queries: set[int] = set()  # The numbers of the unanswered ones.
+        # Set once the member has turned a call away. The connection then stays only for those queries.
+        self._reason_to_leave: wire.Rejection | None = None
 
     def send(self, call: Call) -> None:
         """Completes the call's waiter with a Reply or an error."""
@@ -151,6 +154,8 @@ class Requester(Channel):
         if not self._is_ready():
             if self._calls:
                 self._connect()
+            return
+        if self._reason_to_leave:
             return
         frames, oldest = [], 0
         window = min(max(self._node.reply_window, 1), 1 << 16)
@@ -194,8 +199,12 @@ class Requester(Channel):
         return None
 
     def _encode(self, call: Call, kind: int, ack_distance: int) -> bytes:
-        call.is_resent = call.sent_to is not None
-        call.sent_to = call.sent_to or self._node
+        if call.flags & wire.STALE:
+            self._stale_queries.add(call.number)
+        # A halted member grants no session. It cannot execute the request, but its error gives the reason.
+        if self.session != 0 or not call.needs_session:
+            call.is_resent = call.sent_to is not None
+            call.sent_to = call.sent_to or self._node
         if key := call.key:
             key.turn = next(self._turns)
             if not call.is_resent:
@@ -217,14 +226,19 @@ class Requester(Channel):
 
     def _on_result(self, kind: int, flags: int, number: int, key: int, payload: bytes) -> None:
         self._unanswered -= 1
-        call = self._calls.get(number)
-        if call is None:
-            return
+        self._stale_queries.discard(number)
+        if call := self._calls.get(number):
+            self._on_answer(call, kind, flags, key, payload)
+        if self._reason_to_leave and not self._stale_queries:
+            self._on_connection_error(self._reason_to_leave)
+
+    def _on_answer(self, call: Call, kind: int, flags: int, key: int, payload: bytes) -> None:
         if kind == Kind.REPLY:
             reply = decode_reply(payload)
             if key and call.is_request:
                 reply.seq = key
-            self._end_outage()
+            if not self._reason_to_leave:
+                self._end_outage()
             self._complete(call, refusal_of(reply) if flags & wire.REFUSED else reply)
         elif kind == Kind.ERROR:
             self._on_rejection(call, wire.Rejection.decode(payload, key))
@@ -238,9 +252,12 @@ class Requester(Channel):
             for each in self._calls.values() if code == Code.NOT_LEADER else [call]:
                 if each.key and each.key.turn >= call.key.turn:
                     each.withdraw_attempt()
+        if code in (Code.NO_SESSION, Code.NOT_LEADER):
             return self._on_connection_error(rejection)
-        if code in (Code.NO_SESSION, Code.HALTED):
-            return self._on_connection_error(rejection)
+        if code in MEMBER_ERRORS and code != Code.OVERLOAD:
+            self._record_failure(self._members.current, error)
+            self._reason_to_leave = rejection
+            return None
         if code == Code.OVERLOAD or (call.key and code == Code.KEYS_FULL):
             call.withdraw_attempt()
             self._record_failure(self._members.current, error)
@@ -303,6 +320,8 @@ class Requester(Channel):
         self._unsent = collections.deque(self._calls.values())
         self._unanswered = self._hellos = 0
         self._has_asked_for_session = self._is_opening = False
+        self._stale_queries.clear()
+        self._reason_to_leave = None
         # Any member answers a hello without a session. It can then serve stale queries, and the client learns the
         # cluster's tag before a redirect.
         needs_session = self._has_requests() or self._needs_heartbeats()
@@ -327,16 +346,19 @@ class Requester(Channel):
         if not is_first and not self._is_opening:  # This answers a heartbeat.
             return self._end_outage()
         self._fastest_handshake = min(self._fastest_handshake, time.monotonic() - self._hello_at)
-        if self._is_opening and node.session == 0:
-            return self._end(Ending(ConnectionError("the member has halted, and opens no session"), "next member"))
         if self._leave_at == math.inf:
             self._node = node
             if self._is_opening:
-                self.session, self._secret = node.session, node.secret
+                self._take_session(node)
         self._is_opening = False
         self._wake_at(self._heartbeat_deadline())
         # Wait for the frames that have arrived with this one. A request must not follow an error that ends the session.
         self._schedule_flush()
+
+    def _take_session(self, node: wire.HelloOk) -> None:
+        if node.session == 0 and self.session != 0:
+            return self._end(Ending(ConnectionError("the member has halted, and resumes no session"), "next member"))
+        self.session, self._secret = node.session, node.secret
 
     def _on_connection_error(self, rejection: wire.Rejection) -> None:
         super()._on_connection_error(rejection)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 import { Connection } from "./connection.js";
-import { RequestFailed, hasCode, rejection } from "./errors.js";
+import { RequestFailed, Unavailable, hasCode, rejection } from "./errors.js";
 import type { Members } from "./members.js";
 import { Outage, type Timer, holdProcess } from "./time.js";
 import { remainingLifeMs } from "./tokens.js";
@@ -51,14 +51,17 @@ export abstract class Channel {
   protected node?: HelloOk;
   /** True while a hello is unanswered. There is at most one such hello. */
   protected isGreeting = false;
-  /** Describes the latest failure, for the message of a timeout. */
-  protected lastError = "none";
   /** True if the latest attempt has failed because even the newest token has expired. */
   protected lacksToken = false;
   protected fastestHandshakeMs = Infinity;
   private silenceTimeoutMs: number;
   private reportedUrls: string[] = [];
   private readonly unsupportedUrls = new Set<string>();
+  /** The URLs at which the latest attempt has failed because of the TLS settings. */
+  private readonly mismatchedUrls = new Set<string>();
+  /** The latest error that each member has sent, and each member's latest other failure, since the last reply. */
+  private readonly rejections = new Map<string, string>();
+  private readonly failures = new Map<string, string>();
   private isResting = false;
   private isWaiting = false;
   /** The time of the last data, or the start of the wait if that is later. */
@@ -154,7 +157,7 @@ export abstract class Channel {
    */
   protected resendLater(error: RequestFailed, resend: () => void, leastMs = 0): void {
     const connection = this.connection!;
-    this.lastError = `${connection.url}: ${error.message}`;
+    this.recordError(connection.url, error);
     const resume = () => {
       if (this.connection !== connection) return;
       resend();
@@ -163,6 +166,18 @@ export abstract class Channel {
     const now = performance.now();
     this.lastTurnAt = Math.max(this.lastTurnAt, now) + (error.retryAfterMs ?? defaultTurnMs);
     holdProcess(setTimeout(resume, Math.max(this.lastTurnAt - now, shortestResendPauseMs, leastMs)), false);
+  }
+
+  protected recordError(url: string, error: Error): void {
+    const isFromMember = error instanceof RequestFailed && error.code !== "unexpected_response";
+    this.failures.delete(url);
+    (isFromMember ? this.rejections : this.failures).set(url, error.message);
+  }
+
+  /** Returns the end of a timeout's message. The errors that members have sent come first, because they say most. */
+  protected describeErrors(): string {
+    const errors = [...this.rejections, ...this.failures].map(([url, message]) => `; ${url}: ${message}`);
+    return errors.join("") + this.members.timeoutAdvice();
   }
 
   protected outageMs(): number {
@@ -189,11 +204,15 @@ export abstract class Channel {
     if (hasCode(error, "not_leader")) this.learnUrls(!!error.leader);
     const isTokenError = code === WireError.tokenExpired || code === WireError.unauthenticated;
     this.lacksToken = false;
+    if (isTlsMismatch(error)) this.mismatchedUrls.add(url);
+    else this.mismatchedUrls.delete(url);
+    // A client that has reached its cluster has the right settings, and an operator may repair the members.
+    const tlsFitsNoMember = !this.members.cluster && this.members.urls.every((each) => this.mismatchedUrls.has(each));
     const isFinal = isTokenError
       ? this.rejectToken(code)
-      : error instanceof RequestFailed && this.isFinal(url, error, code);
+      : tlsFitsNoMember || (error instanceof RequestFailed && this.isFinal(url, error, code));
     if (isFinal && !this.members.tokens.canRenew) this.members.tokens.resetPause();
-    this.lastError = `${url}: ${error.message}`;
+    this.recordError(url, error);
     this.detach()!.close();
     // If a member rejects the token in the handshake, another one may know its signing key.
     if (token && !isSessionError(code) && !(isTokenError && wasAccepted)) this.members.failOver(url, error);
@@ -203,6 +222,10 @@ export abstract class Channel {
     const pauseMs = this.outage.nextPauseMs(attempts, this.longestPauseMs());
     this.retryAt = now + askedMs + Math.max(pauseMs, this.members.tokens.waitMs());
     if (isFinal) this.unsupportedUrls.clear();
+    if (tlsFitsNoMember) {
+      this.mismatchedUrls.clear();
+      error = new Unavailable(`TLS failed; check the trusted CAs and the host names${this.describeErrors()}`);
+    }
     this.onDisconnected(error, isFinal, code);
     this.renewTimer();
     this.update();
@@ -252,7 +275,8 @@ export abstract class Channel {
       case Kind.reply:
       case Kind.streamItem:
         this.silenceTimeoutMs = this.members.silenceTimeoutMs;
-        this.lastError = "none";
+        this.rejections.clear();
+        this.failures.clear();
         return this.onMessage(frame);
       case Kind.error: {
         const failure = decodeError(frame);
@@ -337,6 +361,11 @@ export abstract class Channel {
     if (this.silenceTimeoutMs < this.members.timeoutMs) this.silenceTimeoutMs *= 1.5;
     this.disconnect(new Error("timed out"));
   }
+}
+
+/** Recognises the codes with which Node.js reports a certificate or a TLS handshake that it rejects. */
+function isTlsMismatch(error: Error & { code?: unknown }): boolean {
+  return /CERT|^UNABLE_TO_|^ERR_SSL_|^EPROTO$/.test(String(error.code));
 }
 
 function isUrl(text: string): boolean {

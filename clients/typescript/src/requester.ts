@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 import { OutcomeUnknown, Unavailable, refused, rejection } from "./errors.js";
-import { Channel } from "./channel.js";
+import { Channel, isMemberError } from "./channel.js";
 import type { Members } from "./members.js";
 import type { ClientOptions } from "./options.js";
 import { type Timer, holdProcess, jitter, stopwatch } from "./time.js";
@@ -29,7 +29,7 @@ interface PendingCall {
   text: string;
   key?: string;
   deadline: number;
-  /** The number of times that the call has been sent, not counting first attempts that the node had to turn away. */
+  /** The number of times that the call has been sent, not counting the attempts that cannot have run. */
   attempts: number;
   /** The node's program at the first attempt. */
   program: string;
@@ -55,6 +55,8 @@ export class Requester extends Channel {
   private oldestRequest = 1;
   private sinceRequestMs = stopwatch();
   private hasAskedForSession = false;
+  /** Set once the member has turned a call away. The connection then stays only for the stale queries in flight. */
+  private reasonToLeave?: Failure;
   private heartbeat?: Timer;
   private readonly sessionTimeoutMs: number;
   private onSessionEnd: ClientOptions["onSessionEnd"];
@@ -120,8 +122,9 @@ export class Requester extends Channel {
   }
 
   protected onHelloOk(node: HelloOk): void {
-    if (this.hasAskedForSession) {
-      if (node.session === 0n) throw new Error("the member has halted, and opens no session");
+    if (this.hasAskedForSession && node.session === 0n && this.#session)
+      throw new Error("the member has halted, and resumes no session");
+    if (node.session !== 0n) {
       if (!this.#session) globalThis.addEventListener?.("pagehide", this.onPageHide);
       this.#session = node;
     }
@@ -198,6 +201,7 @@ export class Requester extends Channel {
   private rewind(): void {
     clearTimeout(this.heartbeat);
     this.hasAskedForSession = false;
+    this.reasonToLeave = undefined;
     this.nextToSend = this.calls.keys().next().value ?? this.nextNumber;
   }
 
@@ -206,17 +210,25 @@ export class Requester extends Channel {
   /** Sends the waiting calls in order. Stops at a request that has no session yet, or is beyond the reply window. */
   private transmit(): void {
     if (!this.node) return;
+    if (this.reasonToLeave) return this.leaveIfDrained(this.reasonToLeave);
     for (; this.nextToSend !== this.nextNumber; this.nextToSend++) {
       const call = this.calls.get(this.nextToSend);
       if (call?.kind === "request") {
-        if (this.node.session === 0n && !this.isGreeting) this.greet();
-        if (this.node.session === 0n || call.number - this.oldestRequest >= this.node.replyWindow) return;
+        if (!this.hasAskedForSession && !this.isGreeting) this.greet();
+        const awaitsSession = this.node.session === 0n && this.isGreeting;
+        if (awaitsSession || call.number - this.oldestRequest >= this.node.replyWindow) return;
       }
       if (call) this.send(call, this.node);
     }
   }
 
-  private send(call: PendingCall, { maxJsonBytes, program, idempotencyWindowMs }: HelloOk): void {
+  /** Leaves the member once it has answered the stale queries, which even a halted member serves. */
+  private leaveIfDrained({ error, code }: Failure): void {
+    for (const call of this.calls.values()) if (call.kind === "stale query" && call.number < this.nextToSend) return;
+    this.disconnect(error, code);
+  }
+
+  private send(call: PendingCall, { maxJsonBytes, program, idempotencyWindowMs, session }: HelloOk): void {
     const { number: request, text, key } = call;
     const bytes = key === undefined ? undefined : encodeKey(key);
     // The node would close the connection, which other calls share.
@@ -229,7 +241,8 @@ export class Requester extends Channel {
       call.turn = this.nextTurn++;
     }
     if (call.attempts === 0) call.program = program;
-    call.attempts += 1;
+    // A halted member grants no session. It cannot execute the request, but its error gives the reason.
+    if (call.kind !== "request" || session !== 0n) call.attempts += 1;
     const connection = this.connection!;
     if (call.kind === "request")
       connection.send({ kind: Kind.request, ackDistance: request - this.oldestRequest, request, text });
@@ -272,9 +285,13 @@ export class Requester extends Channel {
       // A member that is not the leader reads no later frame.
       const rejected = code === WireError.notLeader ? this.calls.values() : [call];
       for (const each of rejected) if ((each.turn ?? 0) >= call.turn!) withdrawAttempt(each);
-      return this.disconnect(error, code);
     }
-    if (code === WireError.noSession || code === WireError.halted) return this.disconnect(error, code);
+    if (code === WireError.noSession || code === WireError.notLeader) return this.disconnect(error, code);
+    if (isMemberError(code)) {
+      this.recordError(this.connection!.url, error);
+      this.reasonToLeave = { code, error };
+      return this.transmit();
+    }
     // The release before an upgrade may have executed a request that this release rejects.
     const isOutcome = code === WireError.trapped || error.executed === "yes";
     const spansUpgrade = call.program !== this.node!.program;
@@ -289,7 +306,7 @@ export class Requester extends Channel {
     const { timeoutMs } = this.members;
     for (const call of this.calls.values()) {
       if (call.deadline > now) break;
-      const reason = `no reply within ${timeoutMs} ms; last error: ${this.lastError}${this.members.timeoutAdvice()}`;
+      const reason = `no reply within ${timeoutMs} ms${this.describeErrors()}`;
       this.fail(call, new Unavailable(isInDoubt(call) ? reason : `${pathOf(call)}: ${reason}`));
     }
     this.transmit();

@@ -103,8 +103,7 @@ export class Subscriber extends Channel {
     for (const entry of this.entries.values()) {
       if (!entry.opening) continue;
       if (entry.opening.deadline > now) return entry.opening.deadline;
-      const reason = `last error: ${this.lastError}${this.members.timeoutAdvice()}`;
-      this.end(entry, new Unavailable(`cannot subscribe within ${this.members.timeoutMs} ms; ${reason}`));
+      this.end(entry, new Unavailable(`cannot subscribe within ${this.members.timeoutMs} ms${this.describeErrors()}`));
     }
     return Infinity;
   }

@@ -6,6 +6,7 @@ import json
 import threading
 import time
 
+import lockstep
 import pytest
 
 from client_calls import call, closed_port, typescript_driver  # pytest finds the fixtures here.
@@ -85,10 +86,15 @@ def test_client_leaves_a_halted_member(call):
     for method in "request", "query":
         halted = Member(error("halted"), is_halted=True)
         assert call([halted.url, Member(ok).url], method) == ["done"]
-        assert not halted.received("request")
+        assert not any(session for session, _ in attempts(halted)), "a request without a session cannot execute"
     halting, healthy = Member(error("halted")), Member(ok)
     assert call([halting.url, healthy.url]) == ["done"]
     assert attempts(halting) == attempts(healthy) == [(1, 1)]
+
+
+def test_an_invalid_url_is_rejected_at_once():
+    with pytest.raises(ValueError, match="invalid URL"):
+        lockstep.Client("http://127.0.0.1:port")
 
 
 def test_a_session_that_has_moved_is_resumed(call):

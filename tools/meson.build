@@ -7,6 +7,7 @@ tools_sources = files(
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',
   'cli/command_line.cpp',
+  'cli/command_client.cpp',
   'cli/connection_flags.cpp',
   'cli/credentials_command.cpp',
   'cli/example_request.cpp',

@@ -30,8 +30,10 @@ def start(cluster, environments):
 
 def send_event(leader, event, requests=2000, status=0):
     """Sends purchases, with one special request among them (see cards/cards.cpp)."""
-    bench = leader.client_command("bench", "--no-discover")  # The load ends if the event stops the leader.
-    capture("env", f"EVENT={event}", *bench, "--count", str(requests), status=status)
+    bench = leader.client_command("bench", "--no-discover")
+    # An event that may stop the leader ends the load only after its timeout.
+    timeout = [] if status == 0 else ["LOCKSTEP_TIMEOUT_MS=10000"]
+    capture("env", f"EVENT={event}", *timeout, *bench, "--count", str(requests), status=status)
 
 
 def wait_bundle(cluster, i):

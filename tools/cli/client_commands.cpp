@@ -9,6 +9,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <string>
 #include <system_error>
@@ -19,11 +20,11 @@
 #include "base/text.hpp"
 #include "clients/cpp/subscriber.hpp"
 #include "lockstep/application.hpp"
-#include "lockstep/client.hpp"
 #include "lockstep/client_types.hpp"
 #include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/command_client.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/connection_flags.hpp"
 #include "tools/cli/output.hpp"
@@ -176,11 +177,10 @@ std::string read_standard_input() {
 ClientResult<Reply> exchange_message(ClientOptions nodes, const MessageOptions& options, const Address& to,
                                      std::uint32_t message_type, std::span<const std::byte> payload) {
   nodes.discover &= !options.stale;
-  Client connected = LOCKSTEP_TRY(Client::connect(nodes));
+  CommandClient client = LOCKSTEP_TRY(CommandClient::create(nodes));
   const wire::FrameKind kind = options.is_query ? wire::FrameKind::query : wire::FrameKind::request;
   const std::uint8_t flags = options.stale ? wire::flag_stale : std::uint8_t{0};
-  const std::uint64_t number = LOCKSTEP_TRY(connected.send_encoded(kind, to, message_type, payload, flags));
-  return connected.collect(number);
+  return client.ask({.kind = kind, .flags = flags, .message_type = message_type}, to, payload);
 }
 
 /// Fails if the reply is a refusal.
@@ -208,14 +208,16 @@ Result<void> watch_query(const ClientOptions& nodes, const MessageDecoder& decod
   const auto failure = [&](const ClientError& error) {
     return std::unexpected(options.client.error_of(error, options.actor, options.noun()));
   };
-  auto connected = Client::connect(nodes);
-  if (!connected) return failure(connected.error());
-  if (const auto id = connected->watch_encoded(actor, message_type, payload); !id) return failure(id.error());
+  auto client = CommandClient::create(nodes);
+  if (!client) return failure(client.error());
+  const wire::FrameHeader header{.kind = wire::FrameKind::watch, .message_type = message_type};
+  if (const auto added = client->subscribe(header, actor, payload, StreamPosition{}); !added)
+    return failure(added.error());
+
   for (;;) {
-    const auto item = connected->next_item();
-    if (!item) return failure(item.error());
-    if (item->kind == SubscriptionItem::Kind::failed && !item->message.is_refusal()) return failure(item->error);
-    LOCKSTEP_TRY(print_reply(decoder, options, item->message));
+    const SubscriptionItem item = client->next_item();
+    if (item.kind == SubscriptionItem::Kind::failed && !item.message.is_refusal()) return failure(item.error);
+    LOCKSTEP_TRY(print_reply(decoder, options, item.message));
     LOCKSTEP_TRY(flush_stdout());
   }
 }
@@ -252,7 +254,7 @@ void add_message_command(cli::Command parent, const Application& application, bo
   if (is_query) command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");
   if (is_query)
     command.flag("--watch", &options->watch, "Print the reply again whenever it changes, until interrupted");
-  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the reply", 1, 600'000);
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to keep trying for a reply", 1, 600'000);
   command.json_flag(&options->json);
 }
 
@@ -305,15 +307,16 @@ Result<void> follow_stream(const Application& application, const SubscribeOption
     return std::unexpected(options.client.error_of(error, options.actor, "subscription"));
   };
 
-  auto connected = Client::connect(nodes);
-  if (!connected) return failure(connected.error());
-  if (const auto id = connected->subscribe(actor.address, options.stream, *start); !id) return failure(id.error());
+  auto client = CommandClient::create(nodes);
+  if (!client) return failure(client.error());
+  const wire::FrameHeader header{.kind = wire::FrameKind::subscribe, .message_type = name_id(options.stream)};
+  if (const auto added = client->subscribe(header, actor.address, {}, *start); !added) return failure(added.error());
+
   for (std::uint64_t events = 0; events != options.count;) {
-    const auto item = connected->next_item();
-    if (!item) return failure(item.error());
-    if (item->kind == SubscriptionItem::Kind::failed) return failure(item->error);
-    LOCKSTEP_TRY(print_stream_item(decoder, *item, options.json));
-    if (item->kind == SubscriptionItem::Kind::event) ++events;
+    const SubscriptionItem item = client->next_item();
+    if (item.kind == SubscriptionItem::Kind::failed) return failure(item.error);
+    LOCKSTEP_TRY(print_stream_item(decoder, item, options.json));
+    if (item.kind == SubscriptionItem::Kind::event) ++events;
   }
   return {};
 }
@@ -397,6 +400,13 @@ ExitCode bench_command(const BenchOptions& options) {
   load.reply_timeout_ns = std::int64_t{default_timeout_ms(30'000)} * 1'000'000;
   load.requests = options.count.value_or(options.seconds ? LoadOptions::unlimited : 1'000'000);
   if (options.seconds) load.duration_ns = static_cast<std::int64_t>(*options.seconds) * 1'000'000'000;
+
+  WaitNotice notice;
+  std::mutex notice_mutex;
+  load.on_wait = [&](std::string_view problem) {
+    const std::lock_guard lock(notice_mutex);
+    notice.update(problem);
+  };
 
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options); };
   Progress progress("loading", "requests", options.seconds ? 0 : load.requests);

@@ -21,8 +21,9 @@
 #include "base/text_file.hpp"
 #include "clients/cpp/relay.hpp"
 #include "clients/cpp/socket.hpp"
-#include "lockstep/client.hpp"
+#include "lockstep/async_client.hpp"
 #include "server/host/signals.hpp"
+#include "tools/cli/command_client.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/connection_flags.hpp"
 #include "tools/cli/monitoring_server.hpp"
@@ -283,11 +284,11 @@ class LinkCommand {
   MonitoringServer monitoring_;
 };
 
-ClientResult<Reply> ask_link(Client& client, wire::FrameKind kind, const Address& link, std::uint32_t message_type,
-                             std::span<const std::byte> payload) {
+ClientResult<Reply> ask_link(CommandClient& client, wire::FrameKind kind, const Address& link,
+                             std::uint32_t message_type, std::span<const std::byte> payload) {
   constexpr int max_attempts = 100;  // A running relay may use up the rate of the same principal.
   for (int attempt = 1;; ++attempt) {
-    ClientResult<Reply> reply = client.collect(LOCKSTEP_TRY(client.send_encoded(kind, link, message_type, payload)));
+    ClientResult<Reply> reply = client.ask({.kind = kind, .message_type = message_type}, link, payload);
     if (reply || reply.error().code != wire::WireError::rate_limited || attempt == max_attempts) return reply;
     std::this_thread::sleep_for(reply.error().retry_after);
   }
@@ -336,10 +337,10 @@ void print_doubts(const std::string& from, const std::string& to, const LinkResu
 
 Result<void> resume_links(const LinkOptions& options) {
   const std::vector<NamedGroup> named = LOCKSTEP_TRY(parse_groups(options));
-  std::deque<Client> clients;
+  std::deque<CommandClient> clients;
   std::vector<LinkResumption::Group> groups;
   for (const auto& [name, made] : named) {
-    auto client = Client::connect(made);
+    auto client = CommandClient::create(made);
     if (!client) return fail(ErrorCode::incomplete, fmt::format("{}: {}", name, client.error().message));
     groups.push_back({name, std::bind_front(ask_link, std::ref(clients.emplace_back(std::move(*client))))});
   }

@@ -71,6 +71,24 @@ void Progress::finish() {
   std::fflush(stderr);
 }
 
+void WaitNotice::update(std::string_view problems) {
+  constexpr std::int64_t first_delay_ns = 1'000'000'000;
+  constexpr std::int64_t interval_ns = 5'000'000'000;
+  if (problems.empty()) {
+    *this = {};
+    return;
+  }
+
+  const std::int64_t now_ns = SystemClock{}.steady_ns();
+  if (next_print_ns_ == 0) next_print_ns_ = now_ns + first_delay_ns;
+  if (now_ns < next_print_ns_ || problems == printed_) return;
+
+  next_print_ns_ = now_ns + interval_ns;
+  printed_ = problems;
+  const char* const erase_bar = isatty(STDERR_FILENO) == 1 ? "\r\x1b[K" : "";
+  fmt::print(stderr, "{}waiting for a member that can serve: {}\n", erase_bar, problems);
+}
+
 Result<void> fetch_with_progress(std::string& data, const BackupPart& part) {
   Progress progress("fetching", "bytes", 0);
   return fetch_if_backup(data, part, [&](std::uint64_t bytes) { progress.update(bytes); });

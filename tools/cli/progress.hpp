@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <string>
+#include <string_view>
 
 #include "backup/fetch.hpp"
 
@@ -34,6 +35,18 @@ class Progress {
   bool drawn_ = false;
   std::int64_t started_ns_;
   std::int64_t next_draw_ns_;
+};
+
+/// Says on stderr why a command waits for the cluster. Not thread-safe.
+class WaitNotice {
+ public:
+  /// Prints `problems` once there have been some for a second. Prints a changed text at most every 5 s. An empty text
+  /// ends the wait.
+  void update(std::string_view problems);
+
+ private:
+  std::int64_t next_print_ns_ = 0;  // 0 while there are no problems.
+  std::string printed_;
 };
 
 /// Calls fetch_if_backup() with a progress bar.

@@ -16,6 +16,7 @@
 #include <condition_variable>
 #include <cstdlib>
 #include <ctime>
+#include <deque>
 #include <mutex>
 #include <system_error>
 #include <thread>
@@ -69,6 +70,7 @@ class LoadWorker {
   void receive(Member& member);
   void count(const LoadReply& reply, std::int64_t now_ns);
   void record_latency(std::uint64_t latency_ns, std::int64_t now_ns);
+  void leave_silent_servers(std::int64_t now_ns);
   void on_closed(Member& member);
   void retire(Member& member);
   void watch(std::size_t index, bool for_write);
@@ -85,6 +87,7 @@ class LoadWorker {
   std::int64_t measured_from_ns_ = INT64_MAX;
   std::int64_t last_reply_ns_ = 0;
   std::int64_t silent_since_ns_ = 0;  ///< When the current wait for a reply began. Used for the reply timeout.
+  std::int64_t left_silent_at_ns_ = 0;
   LoadResult result_;
   std::atomic<std::uint64_t> replies_{0};
 };
@@ -127,8 +130,23 @@ void LoadWorker::run(std::int64_t start_ns) {
       for (Member& member : members_) retire(member);
       break;
     }
+    leave_silent_servers(now_ns);
     if (!is_done()) wait(next_plan_ns);
   }
+}
+
+/// Reconnects after a fifth of the reply timeout without a reply, so that a frozen member leaves time for the others.
+void LoadWorker::leave_silent_servers(std::int64_t now_ns) {
+  constexpr std::int64_t shortest_silence_ns = 2'000'000'000;
+  const std::int64_t silence_ns = now_ns - std::max(silent_since_ns_, left_silent_at_ns_);
+  if (in_flight() == 0 || silence_ns < std::max(shortest_silence_ns, options_.reply_timeout_ns / 5)) return;
+
+  for (Member& member : members_) {
+    if (member.is_retired || member.connection.in_flight() == 0) continue;
+    member.connection.leave_silent_server();
+    if (member.connection.close_reason()) on_closed(member);
+  }
+  left_silent_at_ns_ = steady_ns();
 }
 
 std::int64_t LoadWorker::plan_ns(std::uint64_t index) const {
@@ -248,10 +266,12 @@ void LoadWorker::retire(Member& member) {
   if (!has_all_replies(member)) {
     const auto reason = member.connection.close_reason();
     result_.disconnected |= reason.has_value();
+    const std::string_view problem = member.connection.problem();
     if (result_.ended_by.empty())
       result_.ended_by =
           reason ? std::string(*reason)
-                 : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
+                 : fmt::format("no reply within {:g} s{}{}", static_cast<double>(options_.reply_timeout_ns) / 1e9,
+                               problem.empty() ? "" : "; ", problem);
   }
   member.next_index = options_.requests;
   ::epoll_ctl(epoll_, EPOLL_CTL_DEL, member.connection.descriptor(), nullptr);
@@ -274,14 +294,23 @@ bool LoadWorker::is_done() const {
 /// Not thread-safe.
 class LoadConnection {
  public:
-  /// The search for the leader after a disconnect. The connections of a thread share it, so only the first one waits.
-  struct Failover {
+  /// The search for the leader. The connections of a thread share it, so only the first one waits.
+  struct Search {
+    client::TlsContext tls;
+    client::NodeList nodes;
     std::size_t node = 0;
-    bool has_timed_out = false;
+    /// Set once a search has timed out. A reply that another connection has yet to read does not start a new one.
+    std::optional<Error> final_error = {};
+    // These describe the time since the last reply.
+    std::optional<client::Instant> began_at = {};
+    std::optional<Error> rejection = {};  ///< The latest error that a node has sent.
+    std::optional<Error> failure = {};    ///< The cause of the latest failed attempt.
+
+    [[nodiscard]] Error reason() const { return rejection ? *rejection : *failure; }
   };
 
-  /// Finds the leader and opens `options.connections` sessions with it. Waits up to 10 s for an election.
-  [[nodiscard]] static Result<std::vector<LoadConnection>> open_all(const LoadOptions& options);
+  /// Opens a session on the leader. `search` must outlive the connection.
+  [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
 
   [[nodiscard]] bool can_send() const {
     return !is_closed() && in_flight_ < depth_ && session_.can_request() &&
@@ -292,9 +321,12 @@ class LoadConnection {
   bool flush();
   /// Closes the session if no requests are in flight.
   void send_goodbye();
-  /// Resumes the session on the leader. If only one node is known, does so only with a new token. Returns true on
-  /// success.
-  [[nodiscard]] bool resume(Failover& failover);
+  /// Resumes the session on the leader. Returns true on success.
+  [[nodiscard]] bool resume();
+  void leave_silent_node() {
+    has_had_reply_ = false;
+    if (!is_closed()) session_.on_disconnected("timed out waiting for a reply");
+  }
 
   struct Reply {
     std::int64_t planned_ns = 0;
@@ -312,24 +344,29 @@ class LoadConnection {
   /// Returns true if the connection has closed. reason() gives the cause.
   [[nodiscard]] bool is_closed() const { return !session_.is_connected(); }
   [[nodiscard]] const std::string& reason() const { return session_.error().message; }
+  /// Returns the latest error that a node has sent since the last reply, or "".
+  [[nodiscard]] std::string_view rejection() const {
+    return search_.rejection ? search_.rejection->message : std::string_view();
+  }
 
  private:
-  struct Search;
-  [[nodiscard]] static Result<LoadConnection> open_on_leader(const LoadOptions& options, Search& search);
-  [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
-  LoadConnection(const LoadOptions& options, client::TlsContext tls, NodeAddress node)
-      : options_(options), tls_(std::move(tls)), node_(std::move(node)), token_(options.security.token) {}
-  bool refresh_token();
+  LoadConnection(const LoadOptions& options, Search& search)
+      : options_(options), search_(search), token_(options.security.token) {}
+  [[nodiscard]] Result<void> find_leader(std::chrono::milliseconds attempt_timeout);
+  void skip_node(Error failure);
+  void record_rejection();
+  void end_search();
   [[nodiscard]] Result<void> connect(std::chrono::milliseconds timeout);
-  [[nodiscard]] Result<void> handshake(client::Deadline deadline);
+  [[nodiscard]] Result<void> handshake(std::chrono::milliseconds timeout, client::Deadline deadline);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
 
   static constexpr std::int64_t unused = INT64_MIN;
 
   const LoadOptions& options_;
-  client::TlsContext tls_;
-  NodeAddress node_;
-  client::NodeList nodes_{{options_.host, options_.port}, options_.others};
+  Search& search_;
+  std::size_t node_ = 0;           ///< The index of the latest node in Search::nodes.
+  bool has_had_reply_ = false;     ///< On the current connection.
+  bool has_lost_session_ = false;  ///< A new session could execute the unanswered requests a second time.
   std::string token_;
   client::ClientSocket socket_{-1};
   client::Session session_;
@@ -345,8 +382,10 @@ constexpr client::Instant no_time;
 
 /// Limits the time that one silent member can take from a failover.
 constexpr std::chrono::milliseconds failover_attempt_timeout{2'000};
-/// The pause after each member has been tried. It adds to the measured outage.
-constexpr std::chrono::milliseconds failover_pause{10};
+/// The pause after each member has been tried. It adds to the measured outage, so it is short during a failover.
+std::chrono::milliseconds pause_after(client::Instant::duration outage) {
+  return std::chrono::milliseconds(outage < std::chrono::seconds(5) ? 10 : 250);
+}
 
 /// Classifies a failed handshake: `incompatible` for a protocol mismatch, `busy` for a retryable rejection.
 Error handshake_error(const client::Session& session) {
@@ -362,50 +401,14 @@ Error handshake_error(const client::Session& session) {
   return {mismatch ? ErrorCode::incompatible : ErrorCode::busy, "connection rejected: " + error.message};
 }
 
-struct LoadConnection::Search {
-  client::TlsContext tls;
-  client::NodeList nodes;
-  std::size_t node = 0;
-  std::optional<Error> redirect = {};  ///< The latest not_leader error.
-};
-
-Result<std::vector<LoadConnection>> LoadConnection::open_all(const LoadOptions& options) {
-  const auto tls = client::TlsContext::create(options.security);
-  if (!tls) return fail(ErrorCode::usage, tls.error());
-  Search search{*tls, client::NodeList({options.host, options.port}, options.others)};
-  std::vector<LoadConnection> connections;
-  while (connections.size() != options.connections)
-    connections.push_back(LOCKSTEP_TRY(open_on_leader(options, search)));
-  return connections;
-}
-
-/// Connects to the leader by trying each node in turn. If a node replies not_leader, an election may be in progress, so
-/// the search repeats until LoadOptions::connect_timeout.
-Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options, Search& search) {
-  const client::Deadline deadline = std::chrono::steady_clock::now() + options.connect_timeout;
-  search.redirect.reset();
-  for (std::size_t tried = 1;; ++tried) {
-    auto connection = open(options, search);
-    if (connection || connection.error().code == ErrorCode::usage) return connection;
-    search.node = (search.node + 1) % search.nodes.size();
-    if (tried % search.nodes.size() != 0) continue;
-    if (!search.redirect) return connection;
-    if (std::chrono::steady_clock::now() >= deadline) return std::unexpected(*search.redirect);
-    std::this_thread::sleep_for(std::chrono::milliseconds(50));
-  }
-}
-
 Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& search) {
-  LoadConnection connection(options, search.tls, search.nodes[search.node].address);
-  connection.refresh_token();
+  LoadConnection connection(options, search);
   connection.session_.add_capabilities(wire::capability_rate_limits);
   if (options.discover) connection.session_.discover_members();
   connection.session_.prepare_request(no_time);
-  if (const auto connected = connection.connect(options.connect_timeout); !connected) {
-    if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = connected.error();
-    search.nodes.learn(connection.session_.take_members());
-    return std::unexpected(connected.error());
-  }
+  LOCKSTEP_TRY(connection.find_leader(std::max(failover_attempt_timeout, options.connect_timeout / 5)));
+  connection.end_search();
+
   const wire::HelloOk& node = connection.session_.node();
   connection.depth_ =
       std::max(1U, std::min({options.depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
@@ -413,63 +416,103 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& 
   return connection;
 }
 
-/// Returns true if the token has changed.
-bool LoadConnection::refresh_token() {
-  std::string current = options_.security.current_token ? options_.security.current_token() : "";
-  if (current.empty() || current == token_) return false;
-  token_ = std::move(current);
-  return true;
+bool LoadConnection::resume() {
+  if (has_lost_session_ || session_.state() == client::Session::State::failed) return false;
+
+  // A node that has served this connection gets another attempt.
+  search_.nodes.learn(session_.take_members());
+  if (!has_had_reply_ && node_ == search_.node) skip_node({ErrorCode::io, reason()});
+
+  const auto found = find_leader(failover_attempt_timeout);
+  if (!found) session_.on_disconnected(found.error().message);
+  return found.has_value();
 }
 
-bool LoadConnection::resume(Failover& failover) {
-  if (session_.id() == 0) return false;
+/// Tries the nodes in turn, until one completes the handshake or the search has lasted LoadOptions::connect_timeout.
+Result<void> LoadConnection::find_leader(std::chrono::milliseconds attempt_timeout) {
+  if (search_.final_error) return std::unexpected(*search_.final_error);
+  if (!search_.began_at) search_.began_at = std::chrono::steady_clock::now();
+  const client::Deadline deadline = *search_.began_at + options_.connect_timeout;
 
-  // A failed write can hide the error token_expired, so any disconnect may be an expiry.
-  const bool has_new_token = refresh_token();
-  nodes_.learn(session_.take_members());
-  if (nodes_.size() == 1) return has_new_token && connect(options_.connect_timeout);
+  std::size_t incompatible_nodes = 0;
+  while (!search_.failure || std::chrono::steady_clock::now() < deadline) {
+    const auto connected = connect(std::min(attempt_timeout, options_.connect_timeout));
+    search_.nodes.learn(session_.take_members());
+    if (connected) return {};
 
-  const client::Deadline deadline = std::chrono::steady_clock::now() + options_.connect_timeout;
-  while (!failover.has_timed_out) {
-    node_ = nodes_[failover.node % nodes_.size()].address;
-    const auto connected = connect(failover_attempt_timeout);
-    if (connected) return true;
-
-    // A new session could execute the unanswered requests a second time.
-    const bool has_expired = session_.id() == 0;
-    if (has_expired || connected.error().code == ErrorCode::usage) return false;
-
-    nodes_.learn(session_.take_members());
-    ++failover.node;
-    if (failover.node % nodes_.size() == 0) std::this_thread::sleep_for(failover_pause);
-    failover.has_timed_out = std::chrono::steady_clock::now() >= deadline;
+    const bool is_incompatible = session_.is_node_incompatible() || socket_.has_tls_mismatch();
+    incompatible_nodes = is_incompatible ? incompatible_nodes + 1 : 0;
+    const bool is_final =
+        connected.error().code == ErrorCode::usage || session_.state() == client::Session::State::failed;
+    if (is_final || has_lost_session_ || incompatible_nodes == search_.nodes.size()) return connected;
+    skip_node(connected.error());
   }
 
-  session_.on_disconnected(fmt::format("found no leader within {} ms; check the members with `lockstep cluster status`",
-                                       options_.connect_timeout.count()));
-  return false;
+  const Error reason = search_.reason();
+  search_.final_error = Error{
+      reason.code, fmt::format("found no leader within {} ms: {}; check the members with `lockstep cluster status`",
+                               options_.connect_timeout.count(), reason.message)};
+  return std::unexpected(*search_.final_error);
 }
 
-/// Opens or resumes the session. Waits and tries again if the node's rate limit rejects that.
+/// Moves the search to the next node. Pauses after the last one.
+void LoadConnection::skip_node(Error failure) {
+  const client::Instant now = std::chrono::steady_clock::now();
+  if (!search_.began_at) search_.began_at = now;
+  search_.failure = std::move(failure);
+  options_.on_wait(search_.reason().message);
+
+  search_.node = (search_.node + 1) % search_.nodes.size();
+  if (search_.node == 0) std::this_thread::sleep_for(pause_after(now - *search_.began_at));
+}
+
+void LoadConnection::record_rejection() {
+  const std::optional<ClientError> rejection = session_.take_rejection();
+  if (!rejection) return;
+
+  const auto& [host, port] = search_.nodes[node_].address;
+  search_.rejection =
+      Error{ErrorCode::busy, fmt::format("{} answered: {}", client::address_text(host, port), rejection->message)};
+  options_.on_wait(search_.rejection->message);
+}
+
+void LoadConnection::end_search() {
+  search_.began_at.reset();
+  search_.rejection.reset();
+  search_.failure.reset();
+  options_.on_wait("");
+}
+
+/// Opens or resumes the session on the search's current node. Waits and tries again if its rate limit rejects that.
 Result<void> LoadConnection::connect(std::chrono::milliseconds timeout) {
+  node_ = search_.node;
+  has_had_reply_ = false;
+  const auto& [host, port] = search_.nodes[node_].address;
+  if (std::string token = options_.security.current_token ? options_.security.current_token() : ""; !token.empty())
+    token_ = std::move(token);
+
   const client::Deadline deadline = std::chrono::steady_clock::now() + timeout;
   for (;;) {
-    auto socket = client::ClientSocket::connect(node_.host, node_.port, deadline);
-    if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
+    socket_ = client::ClientSocket(-1);
+    auto socket = client::ClientSocket::connect(host, port, deadline);
+    if (!socket) {
+      session_.on_disconnected(socket.error());
+      return fail(ErrorCode::io, std::move(socket.error()));
+    }
     socket_ = std::move(*socket);
-    socket_.start_tls(tls_, node_.host);
-    const auto done = handshake(deadline);
+    socket_.start_tls(search_.tls, host);
+    const auto done = handshake(timeout, deadline);
     if (options_.spin) socket_.start_spinning();
     if (done) return {};
     const client::Deadline retry_at = std::chrono::steady_clock::now() + session_.error().retry_after;
     if (session_.error().code != wire::WireError::rate_limited || retry_at >= deadline)
-      return fail(done.error().code, fmt::format("handshake with {} failed: {}",
-                                                 client::address_text(node_.host, node_.port), done.error().message));
+      return fail(done.error().code,
+                  fmt::format("handshake with {} failed: {}", client::address_text(host, port), done.error().message));
     std::this_thread::sleep_until(retry_at);
   }
 }
 
-Result<void> LoadConnection::handshake(client::Deadline deadline) {
+Result<void> LoadConnection::handshake(std::chrono::milliseconds timeout, client::Deadline deadline) {
   session_.set_token(token_);
   session_.on_connected();
   while (session_.state() == client::Session::State::handshaking) {
@@ -478,7 +521,7 @@ Result<void> LoadConnection::handshake(client::Deadline deadline) {
       session_.on_disconnected("the handshake timed out");
       return fail(ErrorCode::io, fmt::format("no reply within {} ms; check that the server is a lockstep node and that "
                                              "its disk is not full (see its log or /status)",
-                                             options_.connect_timeout.count()));
+                                             timeout.count()));
     }
     receive();
     early_reply_ = next_reply();
@@ -517,14 +560,19 @@ std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
 
   while (const auto response = session_.next_response()) {
     // If the session expired, keep counting its requests as in flight, so that the run reports them as lost.
+    has_lost_session_ |= response->kind == client::Response::Kind::expired;
     if (!response->was_pending || response->kind == client::Response::Kind::expired) continue;
     --in_flight_;
+    has_had_reply_ = true;
+    if (search_.began_at || search_.rejection) end_search();
     return Reply{.planned_ns = std::exchange(planned_ns_[slot(response->request)], unused),
                  .is_reply = response->kind == client::Response::Kind::reply,
                  .is_refusal = response->is_refusal,
                  .error = response->error,
                  .text = response->text};
   }
+  record_rejection();
+
   // The other connections of this thread have the same principal, so they lose nothing by the wait.
   const auto has_limited = [&] { return session_.resend_deadline() != client::Instant::max(); };
   if (has_limited()) std::this_thread::sleep_for(session_.resend_deadline() - no_time);
@@ -551,8 +599,8 @@ Result<void> validate(const LoadOptions& options) {
 /// Sends a Workload's requests over the native protocol.
 class NativeAdapter final : public LoadAdapter {
  public:
-  NativeAdapter(LoadConnection connection, Workload& workload, LoadConnection::Failover& failover)
-      : connection_(std::move(connection)), workload_(workload), failover_(failover) {}
+  NativeAdapter(LoadConnection connection, Workload& workload)
+      : connection_(std::move(connection)), workload_(workload) {}
   ~NativeAdapter() override { connection_.send_goodbye(); }
 
   bool can_send() const override { return connection_.can_send(); }
@@ -576,12 +624,13 @@ class NativeAdapter final : public LoadAdapter {
     if (!connection_.is_closed()) return std::nullopt;
     return connection_.reason();
   }
-  bool reopen() override { return connection_.resume(failover_); }
+  bool reopen() override { return connection_.resume(); }
+  void leave_silent_server() override { connection_.leave_silent_node(); }
+  std::string_view problem() const override { return connection_.rejection(); }
 
  private:
   LoadConnection connection_;
   Workload& workload_;
-  LoadConnection::Failover& failover_;
 };
 
 /// Calls `progress` a few times a second until stopped.
@@ -661,14 +710,20 @@ Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& w
                             const std::function<void(std::uint64_t replied)>& progress) {
   LOCKSTEP_TRY(validate(options));
   std::vector<std::unique_ptr<Workload>> workloads;
-  std::vector<LoadConnection::Failover> failovers(options.threads);
+  const auto tls = client::TlsContext::create(options.security);
+  if (!tls) return fail(ErrorCode::usage, tls.error());
+
+  std::deque<LoadConnection::Search> searches;
   LoadAdapters connections;
-  auto opened = LOCKSTEP_TRY(LoadConnection::open_all(options));
   for (std::uint32_t i = 0; i != options.connections; ++i) {
-    if (i < options.threads) workloads.push_back(workload(i));
+    if (i < options.threads) {
+      workloads.push_back(workload(i));
+      searches.push_back({*tls, client::NodeList({options.host, options.port}, options.others)});
+    }
     // Connection i runs on thread i % threads, so no workload is shared between threads.
     const std::uint32_t thread = i % options.threads;
-    connections.push_back(std::make_unique<NativeAdapter>(std::move(opened[i]), *workloads[thread], failovers[thread]));
+    LoadConnection opened = LOCKSTEP_TRY(LoadConnection::open(options, searches[thread]));
+    connections.push_back(std::make_unique<NativeAdapter>(std::move(opened), *workloads[thread]));
   }
   return run_load_on(connections, options, progress);
 }

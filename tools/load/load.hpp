@@ -61,6 +61,10 @@ class LoadAdapter {
   /// Replaces a closed connection, and keeps its requests in flight. May block. Returns true on success, after which
   /// descriptor() is a new descriptor.
   [[nodiscard]] virtual bool reopen() { return false; }
+  /// Closes a connection on which the server is silent, if reopen() can replace it.
+  virtual void leave_silent_server() {}
+  /// Describes why the server has not answered the requests in flight, or returns "".
+  [[nodiscard]] virtual std::string_view problem() const { return {}; }
 };
 using LoadAdapters = std::vector<std::unique_ptr<LoadAdapter>>;
 
@@ -94,11 +98,13 @@ struct LoadOptions {
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
   std::int64_t duration_ns = INT64_MAX;            ///< No request is scheduled after this long.
-  std::chrono::milliseconds connect_timeout{20'000};  ///< Limits each handshake, and the search for the leader.
+  std::chrono::milliseconds connect_timeout{20'000};  ///< Limits each search for the leader.
   ClientSecurity security = {};
   std::vector<NodeAddress> others = {};  ///< Members to try if `host` is unreachable or is not the leader.
   bool discover = true;                  ///< Also try the addresses that the members report.
   bool spin = false;                     ///< Poll for replies instead of sleeping.
+  /// Gets the reason for each retry, and "" once a reply has ended the wait. Any of the run's threads may call it.
+  std::function<void(std::string_view problem)> on_wait = [](std::string_view) {};
 };
 
 /// The replies and errors that arrived during one interval of a run, excluding those of the warm-up.

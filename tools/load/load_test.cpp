@@ -10,7 +10,9 @@
 #include <limits>
 #include <nlohmann/json.hpp>
 #include <thread>
+#include <vector>
 
+#include "base/descriptor.hpp"
 #include "base/testing/results.hpp"
 #include "runtime/testing/served_fixture.hpp"
 
@@ -40,7 +42,7 @@ WorkloadFactory deposits(std::uint64_t rejected_every = 0) {
   return [=](std::uint32_t) { return std::make_unique<Deposits>(rejected_every); };
 }
 
-/// Returns the error from run_load() when the server responds to the handshake with `reply`.
+/// Returns the error from run_load() when the server responds to each handshake with `reply`.
 Error rejection_after(const std::string& reply) {
   const int listener = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in at{};
@@ -50,17 +52,18 @@ Error rejection_after(const std::string& reply) {
   REQUIRE(::bind(listener, reinterpret_cast<const sockaddr*>(&at), sizeof at) == 0);
   REQUIRE(::listen(listener, 1) == 0);
   REQUIRE(::getsockname(listener, reinterpret_cast<sockaddr*>(&at), &bytes) == 0);
-  int accepted = -1;
+  std::vector<Descriptor> connections;
   std::thread peer([&] {
-    accepted = ::accept(listener, nullptr, nullptr);
-    static_cast<void>(::send(accepted, reply.data(), reply.size(), MSG_NOSIGNAL));
+    while (connections.emplace_back(::accept(listener, nullptr, nullptr)).is_open())
+      static_cast<void>(::send(connections.back().get(), reply.data(), reply.size(), MSG_NOSIGNAL));
   });
   LoadOptions options;
   options.port = ntohs(at.sin_port);
   options.connections = 1;
+  options.connect_timeout = std::chrono::milliseconds(500);
   const auto result = run_load(options, deposits());
+  ::shutdown(listener, SHUT_RDWR);  // Ends accept().
   peer.join();
-  ::close(accepted);
   ::close(listener);
   REQUIRE_FALSE(result.has_value());
   return result.error();
@@ -78,7 +81,7 @@ std::string error_frame(wire::WireError code, const std::string& text) {
 TEST_CASE("handshake errors distinguish a busy node from an incompatible server") {
   const Error later = rejection_after(error_frame(wire::WireError::overload, "try again later"));
   CHECK(later.code == ErrorCode::busy);
-  CHECK(later.message.find("connection rejected: try again later") != std::string::npos);
+  CHECK(later.message.find("answered: try again later") != std::string::npos);
   const Error never = rejection_after(error_frame(wire::WireError::version, "no version in common"));
   CHECK(never.code == ErrorCode::incompatible);
   wire::FrameHeader goodbye;
@@ -161,6 +164,7 @@ TEST_CASE("requests in flight when the node stops are counted as lost") {
   options.requests = 100;
   options.connections = 2;
   options.depth = 8;
+  options.connect_timeout = std::chrono::seconds(1);
   std::thread stopper([&] {
     node.await_requests(16);
     node.stop();
@@ -207,6 +211,7 @@ TEST_CASE("run_load fails on invalid options or an unreachable address") {
   }
   options.rate = 0;
   options.port = 1;
+  options.connect_timeout = std::chrono::milliseconds(50);
   CHECK(must_fail(run_load(options, deposits())).message.contains("127.0.0.1:1"));
 }
 

@@ -61,8 +61,10 @@ def test_a_terminal_shows_a_progress_bar_that_is_erased_at_the_end():
     with serve(bank, "data") as node:
         command = bank, "bench", "--connect", node.addresses["listen"], "--count", "100000", "--rate", "100"
         bar = r"\r\x1b\[Kloading [━─]{32} +\d+%  [1-9][\d,]*/100,000 requests .* ETA \d+ s"
-        bench, shown = watch_progress((*command, "--json"), bar, lambda _: node.stop())
-    assert shown.endswith("\r\x1b[K") and "\n" not in shown, shown
+        command = "env", "LOCKSTEP_TIMEOUT_MS=3000", *command, "--json"
+        bench, shown = watch_progress(command, bar, lambda _: node.stop())
+    assert shown.endswith("\r\x1b[K"), shown
+    assert "\n" not in re.sub(r"\r\x1b\[Kwaiting for .*\n", "", shown), shown
     assert json.loads(bench.finish(7))["replied"] > 0
 
 

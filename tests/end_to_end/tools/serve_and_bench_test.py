@@ -28,11 +28,11 @@ def expect_exit(process, status, *patterns):
 def test_bench_reports_unsent_requests(work):
     with serve(bank, work + "/stopped", listen=f"127.0.0.1:{free_ports(1)[0]}") as node:
         command = [bank, "bench", "--connect", node.addresses["listen"]]
-        bench = Process(*command, "--count", "300000000")
+        bench = Process(*command, "--count", "300000000", env={"LOCKSTEP_TIMEOUT_MS": "3000"})
         bench.wait("requests are served", lambda: node.metrics()["lockstep_requests_total"] > 20000)
         node.stop()
         expect_exit(bench, 7, r"INCOMPLETE: 300000000 requests, [1-9]\d* succeeded, .* and \d+ never sent: \S")
-    expect_exit(Process(*command), 7, "refused")
+    expect_exit(Process(*command, env={"LOCKSTEP_TIMEOUT_MS": "100"}), 7, "refused")
 
 
 def test_bench_reports_json(work):

@@ -57,7 +57,7 @@ NEEDS = {
     "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
-        "blocking earlier_version identity_providers one_address public_port signed_tokens typescript_client users websocket"
+        "blocking earlier_version identity_providers one_address public_port retries signed_tokens typescript_client users websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",
     "python3-pip python3-setuptools python3-wheel": "client_packages",
@@ -70,7 +70,7 @@ NEEDS = {
     "strace": "backup quiet_executor",
     "typescript": (
         "client_packages client_scenario earlier_version exchange_demo game identity_providers keyed_clients "
-        "samples session_clients typescript_client websocket"
+        "retries samples session_clients typescript_client websocket"
     ),
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",
 }

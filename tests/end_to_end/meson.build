@@ -23,6 +23,7 @@ end_to_end = {
   'clients/python_client': [bank],
   'clients/public_port': [bank, canvas, echo],
   'clients/redis': [kv],
+  'clients/retries': [bank, call_client, c_client_lib, typescript],
   'clients/session_clients': [bank, typescript],
   'clients/session_crash': [bank, bank_client],
   'clients/signed_tokens': [bank, echo, kv, ledgers[0], ledgers[1]],
@@ -124,7 +125,7 @@ campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java
 # .ci/run has the folders cluster and storage, and these quick tests of the other folders.
 quick_tests = ['access', 'authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'file_modes',
   'hosted_book', 'http_gateway', 'ipc',
-  'native_protocol', 'output', 'python_client', 'serve_and_bench', 'session_crash']
+  'native_protocol', 'output', 'python_client', 'retries', 'serve_and_bench', 'session_crash']
 foreach path, programs : end_to_end
   folder = path.split('/')[0]
   name = path.split('/')[1]

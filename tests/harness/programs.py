@@ -25,6 +25,7 @@ canvas, cards, echo, market, poison, shop, vault = (
 cards_fixed = f"{cards}-2"
 hosted_road = f"{build}/tests/programs/cards/hosted_road"
 bank_client = f"{build}/tests/programs/bank_clients/bank_client"
+call_client = f"{build}/tests/programs/bank_clients/call_client"
 bank_second = f"{build}/tests/programs/bank_clients/bank_second"
 regions_second = f"{build}/tests/programs/bank_clients/regions_second"
 scenario_client = f"{build}/tests/programs/bank_clients/scenario_client"

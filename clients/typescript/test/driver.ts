@@ -3,7 +3,7 @@
 import { Client, LockstepError, RequestFailed } from "lockstep-client";
 
 const settings = JSON.parse(process.argv[2], (_, value) => value ?? undefined);
-const { urls, method, name, fields, start, count, with_seq, tokens, calls = 1 } = settings;
+const { urls, method, name, fields, start, count, with_seq, with_text, tokens, calls = 1 } = settings;
 const client = new Client(urls, {
   timeoutMs: settings.timeout * 1000,
   silenceTimeoutMs: settings.silence_timeout * 1000,
@@ -24,13 +24,14 @@ async function follow(): Promise<void> {
 }
 
 async function call(): Promise<void> {
-  const options = { idempotencyKey: settings.idempotency_key };
+  const options = { idempotencyKey: settings.idempotency_key, stale: settings.stale };
   const { body, seq } = await client[method as "request"]("bank.Branch", 15, name, fields, options);
   outcome.push(body, ...(with_seq ? [seq] : []));
 }
 
 function report(error: unknown): void {
   if (!(error instanceof LockstepError)) throw error;
+  if (with_text) return void outcome.push(error.executed, error.message);
   const refusal = client.refusalOf(error, "bank.Branch", "bank.Deposit");
   outcome.push(refusal?.body ?? (error instanceof RequestFailed ? error.code : error.name));
   if (error instanceof RequestFailed && error.retryAfterMs !== undefined) outcome.push(error.retryAfterMs);

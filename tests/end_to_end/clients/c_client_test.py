@@ -7,19 +7,17 @@ import os
 import re
 import struct
 import sys
-from ctypes import c_char_p, c_int32, c_int64, c_uint32, c_uint64, c_void_p
+from ctypes import c_char_p, c_int64, c_uint64, c_void_p
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
+from c_binding import HEADER, C, CClient
 from node import free_ports, run, timeout_s, wait_until
 from programs import bank, matching_engine, root, sdk_prefix
 from support import serve, write_certificate
 from tokens import Issuer, require_signed_tokens
 
-HEADER = (root / "clients/c/include/lockstep/client.h").read_text()
-C = SimpleNamespace(**{name: int(value) for name, value in re.findall(r"LOCKSTEP_(\w+) = (\d+)", HEADER)})
 DEPOSIT = "bank.Branch", 3, "bank.Deposit", b'{"account": 3, "amount": 5}'
 
 
@@ -27,58 +25,10 @@ def library_path():
     return str(next(sdk_prefix().rglob("liblockstep_client.so.0")))
 
 
-class Event(ctypes.Structure):
-    _fields_ = [
-        *[("kind", c_int32), ("executed", c_int32), ("id", c_int64), ("seq", c_uint64)],
-        *[("payload", c_void_p), ("payload_bytes", c_uint32), ("message_type", c_uint32)],
-        *[("position", c_char_p), ("error", c_char_p), ("error_code", c_uint32), ("retry_after_ms", c_uint32)],
-    ]
-
-
-class Client:
-    """A binding through ctypes. A failed function raises RuntimeError."""
-
-    def __init__(self, **options):
-        self.library = ctypes.CDLL(library_path())
-        self.library.lockstep_create.restype = c_void_p
-        self.library.lockstep_last_error.restype = c_char_p
-        self.library.lockstep_next_event.restype = ctypes.POINTER(Event)
-        self.library.lockstep_name_id.restype = c_uint32
-        self.handle = c_void_p(self.library.lockstep_create())
-        for name, value in options.items():
-            self.call("set_option", name, str(value))
-
-    def call(self, name, *arguments):
-        encoded = (each.encode() if isinstance(each, str) else each for each in arguments)
-        result = getattr(self.library, "lockstep_" + name)(self.handle, *encoded)
-        if result == -1:
-            raise RuntimeError(self.library.lockstep_last_error(self.handle).decode())
-        return result
-
-    def destroy(self):
-        self.library.lockstep_destroy(self.handle)
-
-    def send(self, actor, key, message, payload=b"", how=C.REQUEST):
-        keys = (c_uint64(0), key) if isinstance(key, str) else (c_uint64(key), None)
-        return self.call("send", how, actor, *keys, message, payload, len(payload))
-
-    def next(self):
-        assert self.call("process", timeout_s * 1000) == 1
-        event = self.call("next_event").contents
-        copy = SimpleNamespace(**{name: getattr(event, name) for name, _ in Event._fields_})
-        copy.payload = ctypes.string_at(event.payload, event.payload_bytes)
-        assert event.payload % 16 == 0 and ctypes.string_at(event.payload + event.payload_bytes, 1) == b"\0"
-        return copy
-
-    def ask(self, *request, **options):
-        number = self.send(*request, **options)
-        event = self.next()
-        assert event.id == number
-        return event
-
-
 def connect(node, **options):
-    client = Client(nodes=node.addresses["listen"], **{"request_timeout_ms": timeout_s * 1000} | options)
+    client = CClient(
+        library_path(), nodes=node.addresses["listen"], **{"request_timeout_ms": timeout_s * 1000} | options
+    )
     client.call("start")
     return client
 
@@ -202,7 +152,7 @@ def test_a_request_waits_for_a_new_token():
 
 
 def test_misuse_is_an_error():
-    client = Client(request_timeout_ms=1)
+    client = CClient(library_path(), request_timeout_ms=1)
 
     def fails(text, *call):
         with pytest.raises(RuntimeError, match=text):
@@ -235,8 +185,8 @@ def test_misuse_is_an_error():
 def test_a_node_with_an_earlier_release_than_min_release_gets_no_request():
     with serve(bank, "data") as node:
         newer = connect(node, min_release=65535)
-        newer.send(*DEPOSIT)
-        assert newer.call("process", 250) == 0
+        failure = newer.ask(*DEPOSIT)
+        assert (failure.kind, failure.executed) == (C.FAILED, C.EXECUTED_NO) and b"needs release 65535" in failure.error
         assert body(connect(node, min_release=1).ask(*DEPOSIT))["amount"] == "5"
 
 
@@ -251,12 +201,12 @@ def test_unusable_credentials_prevent_the_start():
         ("private key from bob.key", {"certificate": "ann.pem", "key": "bob.key"}),
     ]:
         with pytest.raises(RuntimeError, match=text):
-            Client(nodes="127.0.0.1:1", **options).call("start")
-    Client(nodes="127.0.0.1:1", certificate="ann.pem", key="ann.key").call("start")
+            CClient(library_path(), nodes="127.0.0.1:1", **options).call("start")
+    CClient(library_path(), nodes="127.0.0.1:1", certificate="ann.pem", key="ann.key").call("start")
 
 
 def test_a_client_has_at_most_4096_subscriptions():
-    client = Client(nodes="127.0.0.1:1")
+    client = CClient(library_path(), nodes="127.0.0.1:1")
     client.call("start")
     subscribe = "subscribe", "a", c_uint64(0), None, "b", "end"
     subscriptions = [client.call(*subscribe) for _ in range(4096)]

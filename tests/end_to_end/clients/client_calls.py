@@ -20,12 +20,16 @@ defaults = {
     "tokens": None,  # A function returns these tokens in turn, and then repeats the last one. It fails for None.
     "idempotency_key": None,
     "with_seq": False,
+    "with_text": False,  # An error is reported as its `executed` and its text.
+    "stale": False,
     "timeout": 100,
     "silence_timeout": 1000,
 }
 
 
-def python_driver(urls, method, name, fields, start, count, calls, tokens, idempotency_key, with_seq, **options):
+def python_driver(
+    urls, method, name, fields, start, count, calls, tokens, idempotency_key, with_seq, with_text, stale, **options
+):
     outcome = []
 
     def follow(items):
@@ -40,10 +44,12 @@ def python_driver(urls, method, name, fields, start, count, calls, tokens, idemp
         if method == "watch":
             return follow(client.watch("bank.Branch", 15, name, fields))
         keyed = {"idempotency_key": idempotency_key} if idempotency_key else {}
-        reply = getattr(client, method)("bank.Branch", 15, name, fields, **keyed)
+        reply = getattr(client, method)("bank.Branch", 15, name, fields, **{"stale": True} if stale else keyed)
         outcome.extend([reply.body, reply.seq] if with_seq else [reply.body])
 
     def report(failure):
+        if with_text:
+            return outcome.extend([failure.executed, str(failure)])
         refusal = getattr(failure, "refusal", None) if name == "bank.Deposit" else None
         outcome.append(refusal["body"] if refusal else getattr(failure, "code", type(failure).__name__))
         if getattr(failure, "retry_after", None) is not None:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A fake cluster member that speaks the native protocol with JSON, after `Upgrade: lockstep` or over a WebSocket.
+"""A fake cluster member that speaks the native protocol at once, after `Upgrade: lockstep` or over a WebSocket. For a
+client that does not ask for JSON, each message is a bank.Posted of zeros.
 
 A *response* is a step or a list of steps. A step is a function of the connection and the frame that it answers."""
 
@@ -14,13 +15,16 @@ import socketserver
 import struct
 import threading
 
-header = struct.Struct("<IBBHQ8xQ")
+header = struct.Struct("<IBBHQI4xQ")
+posted_id, posted = 0xB31CBB94, bytes(24)
 kinds = "- hello hello_ok request query reply error goodbye subscribe credit unsubscribe item members watch".split()
 # The wire code, the HTTP status, and the code and `executed` of the JSON.
 errors = {
+    "version": (2, 400, "malformed", "no"),
     "invalid_field": (5, 400, "invalid_field", "no"),
     "overload": (6, 503, "unavailable", "no"),
     "trapped": (8, 500, "trapped", "no"),
+    "stopping": (9, 503, "unavailable", "no"),
     "halted": (10, 503, "unavailable", "no"),
     "idempotency_full": (11, 429, "idempotency_full", "no"),
     "no_session": (13, 410, "no_session", "no"),
@@ -46,22 +50,17 @@ def hello_of(frame):
     return Hello(capabilities, session, secret, expiry_ms, cluster, token)
 
 
-def message(body):
-    return json.dumps({"type": "T", "body": body}).encode()
-
-
 def reply(body="done", seq=0, is_refusal=False):
-    return lambda connection, frame: connection.send("reply", frame.number, message(body), is_refusal, seq)
+    return lambda connection, frame: connection.send("reply", frame.number, connection.encode(body), is_refusal, seq)
 
 
 def error(name, seq=0, **details):
     """Rejects the frame. For a hello, that also ends the connection."""
     wire_code, status, code, executed = errors[name]
-    text = json.dumps(
-        {"status": status, "error": {"code": code, "message": "scripted", "executed": executed} | details}
-    )
+    problem = {"code": code, "message": "scripted", "executed": executed} | details
 
     def step(connection, frame):
+        text = json.dumps({"status": status, "error": problem}) if connection.uses_json else problem["message"]
         payload = struct.pack("<II", wire_code, details.get("retry_after_ms", 0)) + text.encode()
         connection.send("error", frame.number, payload, key=seq)
         connection.is_over = frame.number == 0
@@ -77,7 +76,11 @@ def fatal(name, **details):
 def item(kind, number, body=None):
     """Sends an item with the position 1-NUMBER-1."""
     start = struct.pack("<3QI4x", 1, number, 1, ["event", "heartbeat", "gap", "reset"].index(kind) + 1)
-    return lambda connection, frame: connection.send("item", frame.number, start + (message(body) if body else b""))
+
+    def step(connection, frame):
+        connection.send("item", frame.number, start + (connection.encode(body) if body else b""))
+
+    return step
 
 
 def event(number, body):
@@ -93,13 +96,18 @@ def disconnect(connection, _):
     connection.is_over = True
 
 
+def refuse_connections(connection, _):
+    connection.server.socket.shutdown(socket.SHUT_RDWR)
+    connection.server.shutdown()
+
+
 def goodbye(connection, _):
     connection.send("goodbye")
     connection.is_over = True
 
 
 def half_a_reply(connection, frame):
-    connection.write(header.pack(100, kinds.index("reply"), 0, 0, frame.number, 0) + b"{")
+    connection.write(header.pack(100, kinds.index("reply"), 0, 0, frame.number, 0, 0) + b"{")
 
 
 def list_members(connection, _):
@@ -123,6 +131,15 @@ def welcome(connection, frame):
     connection.send("hello_ok", 0, fields + (struct.pack("<I4x", member.key_window_ms) if takes_keys else b""))
 
 
+def reset(connection):
+    connection.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.connection.close()
+
+
+def stay_silent(connection):
+    connection.rfile.read()
+
+
 ok, hang = reply(), []
 
 
@@ -130,21 +147,26 @@ class Member(socketserver.ThreadingTCPServer):
     """Answers the requests, queries, subscriptions and watches with the responses of `script` in order, and then repeats
     the last one. `hellos` does the same for the hellos that ask for a session. `frames` has all received frames.
 
-    `refusal` is the status and the error code of a member that declines the upgrade."""
+    `refusal` is the status and the error code of a member that declines the upgrade. `tls` is an SSLContext."""
 
-    daemon_threads = True
+    daemon_threads = allow_reuse_address = True
 
-    def __init__(self, *script, hellos=(welcome,), **attributes):
-        super().__init__(("127.0.0.1", 0), Connection)
+    def __init__(self, *script, hellos=(welcome,), port=0, **attributes):
+        super().__init__(("127.0.0.1", port), Connection)
         self.url, self.frames = f"http://127.0.0.1:{self.server_address[1]}", []
         self.script, self.hellos = list(script), list(hellos)
         self.cluster, self.schema, self.members, self.window, self.expiry_ms = 0xA, 1, [], 64, 600_000
         self.refusal, self.expired_tokens, self.last_session = None, [], 0
-        self.revoked_tokens = []
+        self.revoked_tokens, self.tls = [], None
+        self.first_connections = []  # Each of these steps takes one connection, before the member has read anything.
         self.key_window_ms = 300_000  # None for a node of version 0.4.
         self.is_halted = False  # A halted member accepts a hello, but opens no new session.
         vars(self).update(attributes)
         threading.Thread(target=self.serve_forever, args=(60,), daemon=True).start()
+
+    def get_request(self):
+        connection, address = super().get_request()
+        return self.tls.wrap_socket(connection, server_side=True) if self.tls else connection, address
 
     def received(self, *wanted):
         return [frame for frame in self.frames if frame.kind in wanted]
@@ -183,16 +205,20 @@ class Member(socketserver.ThreadingTCPServer):
 
 class Connection(socketserver.StreamRequestHandler):
     disable_nagle_algorithm = True
-    is_websocket = is_over = False
+    is_websocket = is_over = uses_json = False
     session, unread = 0, b""
 
     def handle(self):
         with contextlib.suppress(OSError, EOFError):  # The client may abandon the connection at any time.
-            self.is_over = not self.upgrade()
+            if self.server.first_connections:
+                return self.server.first_connections.pop(0)(self)
+            self.is_over = self.rfile.peek().startswith(b"GET ") and not self.upgrade()
             while not self.is_over:
-                length, kind, flags, ack_distance, number, _ = header.unpack(self.read(header.size))
+                length, kind, flags, ack_distance, number, *_ = header.unpack(self.read(header.size))
                 frame = Frame(kinds[kind], number, ack_distance, self.read(length), self.session, self, flags)
                 self.server.frames.append(frame)
+                if frame.kind == "hello":
+                    self.uses_json = hello_of(frame).capabilities & 32 != 0
                 response = self.server.response_to(frame)
                 for step in response if isinstance(response, list) else [response]:
                     step(self, frame)
@@ -238,8 +264,12 @@ class Connection(socketserver.StreamRequestHandler):
             raise EOFError
         return data
 
+    def encode(self, body):
+        return json.dumps({"type": "T", "body": body}).encode() if self.uses_json else posted
+
     def send(self, kind, number=0, payload=b"", flags=0, key=0):
-        self.write(header.pack(len(payload), kinds.index(kind), flags, 0, number, key) + payload)
+        message_type = 0 if self.uses_json else posted_id
+        self.write(header.pack(len(payload), kinds.index(kind), flags, 0, number, message_type, key) + payload)
 
     def write(self, data):
         if self.is_websocket:

@@ -46,6 +46,7 @@ NEEDS = {
     "ffi": "go_and_java",
     "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",
     "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
+    "jq": "deploy",
     "kubernetes": "kubernetes",
     "libfaketime": "clock golden personal_data",
     "libraries": "libraries",

@@ -64,12 +64,15 @@ kind: Service
 metadata:
   name: bank-clients
 spec:
+  # While no member is ready, a running one still tells its clients why. A client retries a pod that does not answer.
+  publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: bank}
   ports:
     - {name: native, port: 7070}
     - {name: http, port: 8080}
 ---
-# A drain or a rollout takes a member only while all others count toward the quorum.
+# A drain or a rollout takes a member only while all others count toward the quorum. A learner is never ready,
+# so no drain takes a voter until the learner is promoted or its pod is gone from the StatefulSet.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

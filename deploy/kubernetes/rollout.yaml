@@ -41,24 +41,44 @@ kind: ConfigMap
 metadata:
   name: bank-rollout
 data:
-  # Chooses the next step from the StatefulSet ($set) and the list of its pods.
+  # Chooses the next step from the StatefulSet ($set), the list of its pods, and the output of `lockstep cluster status`
+  # ($cluster, or null).
   next_step.jq: |
-    def is_ready: .metadata.deletionTimestamp == null and any(.status.conditions[]?; .type == "Ready" and .status == "True");
+    def is_staying: .metadata.deletionTimestamp == null;
+    def is_ready: is_staying and any(.status.conditions[]?; .type == "Ready" and .status == "True");
     def is_running: any(.status.containerStatuses[]?; .state.running);
-    def is_failing: (is_ready | not) and any(.status.containerStatuses[]?; .restartCount > 0 or (.state.running | not));
     def is_old: .metadata.labels["controller-revision-hash"] != $set.status.updateRevision;
 
-    ([.items[] | select(is_ready)] | length) as $ready
-    | [.items[] | select(is_old and .metadata.deletionTimestamp == null)] as $old
+    # A member counts as a voter unless there is a leader, and the leader's number of voters agrees with the roles.
+    ([$cluster.members[]? | select(.role == "learner" and .node <= $set.spec.replicas)]
+      | if $cluster.leader > 0 and $set.spec.replicas - length >= $cluster.voters then . else [] end) as $learners
+    | def learner: .metadata.name as $name | $learners[] | select("bank-\(.node)" == $name);
+      def is_learner: any(learner; true);
+      # A learner's pod is never ready, so its own status must show that it runs.
+      def is_up: if is_learner then is_staying and is_running and any(learner; .error == null and .state != "catching_up")
+        else is_ready end;
+      def is_failing: (is_up | not) and any(.status.containerStatuses[]?; .restartCount > 0 or (.state.running | not));
+
+    ($set.spec.replicas - ($learners | length)) as $voters
+    | ([.items[] | select(is_ready and (is_learner | not))] | length) as $ready_voters
+    | ([.items[] | select(is_up)] | length) as $up
+    | [.items[] | select(is_old and is_staying)] as $old
     | [.items[] | select((is_old | not) and is_failing)] as $failing
     # A pod that is not ready can go if it has no vote, or if its vote does not decide whether there is a quorum.
-    | [$old[] | select((is_ready | not) and ((is_running | not) or $ready == 0 or 2 * $ready > $set.spec.replicas))] as $sick
+    | [$old[] | select((is_up | not) and (is_learner or (is_running | not) or $ready_voters == 0 or 2 * $ready_voters > $voters))] as $sick
+    | [$old[] | select(is_learner)] as $old_learners
     | if $set.status.observedGeneration != $set.metadata.generation then "wait the StatefulSet has changed"
       elif $failing != [] then "wait \($failing[0].metadata.name) does not run with the new template yet"
       elif $sick != [] then "delete \($sick[0].metadata.name)"
-      elif $ready < $set.spec.replicas then "wait only \($ready) of \($set.spec.replicas) members are ready"
-      elif $old != [] then "evict \($old[-1].metadata.name)"
-      else "finish" end
+      elif $up < $set.spec.replicas then "wait only \($up) of \($set.spec.replicas) members are ready"
+      elif $old == [] then "finish"
+      elif $old_learners != [] then "delete \($old_learners[-1].metadata.name)"
+      elif $learners != [] and $voters < 3 then
+        "wait the quorum needs each of the \($voters) voters; run `lockstep cluster add \($learners[0].node)` to promote the learner"
+      elif all(.items[]; is_ready) then "evict \($old[-1].metadata.name)"
+      elif $cluster.reachable < $voters then "wait only \($cluster.reachable) of \($voters) voters answer"
+      # With a learner, the PodDisruptionBudget refuses to evict any voter. So no drain can take a second one meanwhile.
+      else "delete \($old[-1].metadata.name)" end
   rollout.sh: |
     set -euo pipefail
     account=/var/run/secrets/kubernetes.io/serviceaccount
@@ -71,10 +91,12 @@ data:
     }
 
     next_step() {
-      local set
-      set=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank") &&
-        api "$pods?labelSelector=app.kubernetes.io/name=bank" |
-        jq --raw-output --argjson set "$set" --from-file /etc/rollout/next_step.jq
+      local set list cluster
+      set=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank") || return
+      list=$(api "$pods?labelSelector=app.kubernetes.io/name=bank") || return
+      # The command fails for an unhealthy cluster, and prints nothing if it cannot ask the members.
+      cluster=$(lockstep cluster status --json) || true
+      jq --raw-output --argjson set "$set" --argjson cluster "${cluster:-null}" --from-file /etc/rollout/next_step.jq <<<"$list"
     }
 
     wanted=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank" | jq -r '.spec.template.spec.containers[0].image')
@@ -137,7 +159,8 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            - {name: LOCKSTEP_ADMIN, value: "https://bank-1.bank.$(NAMESPACE).svc:9001"}
+            # The second address is for the time in which the first member restarts.
+            - {name: LOCKSTEP_ADMIN, value: "https://bank-1.bank.$(NAMESPACE).svc:9001,https://bank-2.bank.$(NAMESPACE).svc:9001"}
             - {name: LOCKSTEP_ADMIN_CA_FILE, value: /etc/bank/ca.crt}
             - {name: LOCKSTEP_ADMIN_TOKEN_FILE, value: /etc/bank/token}
           resources:

@@ -359,6 +359,44 @@ def restore(cluster, client):
     cluster.wait_until_healthy()
 
 
+def lose_quorum(cluster, client):
+    """The Service must reach the remaining member although that is not ready."""
+    cluster.kubectl("scale statefulset/bank --replicas 1")
+    cluster.kubectl("wait --for=delete pod/bank-2 pod/bank-3 --timeout 5m")
+    cluster.wait_for("kubectl wait --for=condition=Ready=false pod/bank-1")
+
+    def is_told_why():
+        status, body = client.last_error
+        return status == 503 and "leader" in body
+
+    client.last_error = 0, "no attempt has failed since the member became unready"
+    wait_until("the client is told why nobody serves", is_told_why, lambda: client.last_error, patience_s)
+
+    cluster.kubectl("scale statefulset/bank --replicas 3")
+    cluster.wait_until_healthy()
+
+
+def grow_with_learner(cluster):
+    """Grows to five members, but leaves the last one a learner."""
+    for command in readme_commands("Grow to five members"):
+        cluster.shell(command + " --learner" if "cluster add 5" in command else command)
+    cluster.wait_until_healthy(4)
+    cluster.wait_for("kubectl exec bank-5 -- curl --fail -s localhost:9100/readyz")
+
+
+def roll_out_beside_learner(cluster):
+    options = "--pod-selector app.kubernetes.io/name=bank --delete-emptydir-data --timeout 3s"
+    refused = cluster.attempt(f"kubectl drain {cluster.node_of('bank-1')} {options}")
+    assert "disruption budget" in refused.stderr, refused
+    cluster.kubectl(f"uncordon {cluster.node_of('bank-1')}")
+
+    before = cluster.pod_ids()
+    cluster.kubectl("rollout restart statefulset/bank")
+    cluster.follow("Roll out a change")
+    assert not before.items() & cluster.pod_ids().items()
+    assert cluster.status()["voters"] == 4
+
+
 def test_no_deposit_is_lost(cluster):
     cluster.follow("Create the cluster")
     cluster.follow("Back up")
@@ -382,10 +420,16 @@ def test_no_deposit_is_lost(cluster):
             ship(cluster, 2)
         with client.event("divergence and its fix"):
             diverge_and_fix(cluster, client)
+        with client.event("lost quorum"):
+            lose_quorum(cluster, client)
         with client.event("restore"):
             restore(cluster, client)
-        with client.event("growth to five members"):
-            cluster.follow("Grow to five members")
+        with client.event("growth to four voters and a learner"):
+            grow_with_learner(cluster)
+        with client.event("rollout beside a learner"):
+            roll_out_beside_learner(cluster)
+        with client.event("promotion of the learner"):
+            cluster.kubectl("exec bank-1 -- lockstep cluster add 5")
             cluster.wait_until_healthy(5)
     finally:
         client.is_stopping = True

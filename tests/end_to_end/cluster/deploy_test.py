@@ -13,6 +13,7 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
+import pytest
 import yaml
 
 from cluster import Loopback
@@ -215,6 +216,126 @@ def test_stateful_set_runs_a_cluster(work):
         assert "the data directory is empty" in cluster.pods[3].log_text()
         cluster.follow("Replace a member that lost its volume")
         assert int(cluster.deposit(3)) == 100
+
+        # The rules of the rollout read the real output of `cluster status`.
+        cluster.kubectl("exec", "bank-1", "--", "lockstep", "cluster", "remove", "3", "--force-below-three")
+        cluster.kubectl("create", "configmap", "bank-first-start", "--from-literal=LOCKSTEP_CLUSTER_JOIN=true")
+        cluster.kubectl("delete", "pvc/data-bank-3", "pod/bank-3")
+        add = "cluster", "add", "3", "bank-3.bank.default.svc:7100", "--learner"
+        cluster.kubectl("exec", "bank-1", "--", "lockstep", *add)
+        status = "env", *map("=".join, cluster.environment(1).items()), lockstep, "cluster", "status", "--json"
+        wait_until(
+            "a rollout would finish beside the learner",
+            lambda: next_step("new new new,unready", json.loads(capture(*status).stdout)) == "finish",
+            lambda: capture(*status),
+        )
+
+
+def pod_of(node, words):
+    state = {"waiting": {}} if "stopped" in words else {"running": {}}
+    is_ready = not words & {"unready", "stopped", "learner"} or "counted" in words
+    labels = {"controller-revision-hash": "old" if "old" in words else "new"}
+    return {
+        "metadata": {
+            "name": f"bank-{node}",
+            "labels": labels,
+            "deletionTimestamp": "now" if "leaving" in words else None,
+        },
+        "status": {
+            "conditions": [{"type": "Ready", "status": str(is_ready)}],
+            "containerStatuses": [{"state": state, "restartCount": int("restarted" in words)}],
+        },
+    }
+
+
+def members_of(description):
+    """Yields the node ID and the words of each member. Spaces separate the members, and commas the words."""
+    return enumerate((set(member.split(",")) for member in description.split()), 1)
+
+
+def status_of(description):
+    rows = [
+        {
+            "node": node,
+            "role": "learner" if "learner" in words else "follower",
+            "state": "catching_up" if "behind" in words else "serving",
+            "error": "unreachable" if words & {"stopped", "silent", "missing"} else None,
+        }
+        for node, words in members_of(description)
+    ]
+    voters = [row for row in rows if row["role"] != "learner"]
+    return {"leader": 1, "voters": len(voters), "reachable": sum(not row["error"] for row in voters), "members": rows}
+
+
+def next_step(description, status):
+    manifests = yaml.safe_load_all((deploy / "kubernetes/rollout.yaml").read_text())
+    rules = next(each for each in manifests if each["kind"] == "ConfigMap")["data"]["next_step.jq"]
+    pods = {"items": [pod_of(node, words) for node, words in members_of(description) if "missing" not in words]}
+    current = {
+        "metadata": {"generation": 1},
+        "spec": {"replicas": len(description.split())},
+        "status": {"observedGeneration": 1, "updateRevision": "new"},
+    }
+    inputs = {"pods": pods, "set": current, "cluster": status}
+    arguments = [word for name, value in inputs.items() for word in ("--argjson", name, json.dumps(value))]
+    return run("jq", "--null-input", "--raw-output", *arguments, f"$pods | {rules}").strip()
+
+
+@pytest.mark.parametrize(
+    ("members", "step"),
+    [
+        ("old old old", "evict bank-3"),
+        ("old old new", "evict bank-2"),
+        ("new new new", "finish"),
+        ("old old old,leaving", "wait only 2 of 3"),
+        ("old old missing", "wait only 2 of 3"),
+        ("old old new,unready", "wait only 2 of 3"),
+        ("old old,stopped new,stopped", "wait bank-3 does not run"),
+        ("old old new,unready,restarted", "wait bank-3 does not run"),
+        ("old old,unready old", "delete bank-2"),
+        ("old old,unready old,unready", "wait only 1 of 3"),
+        ("old old,unready old,stopped", "delete bank-3"),
+        ("old,unready old,unready old,unready", "delete bank-1"),
+        # The learner goes first, and must run with the new template before a voter goes.
+        ("old,learner old old old", "delete bank-1"),
+        ("old old old old,learner,stopped", "delete bank-4"),
+        ("old old old missing,learner", "wait only 3 of 4"),
+        ("old old old new,learner,silent", "wait only 3 of 4"),
+        ("old old old new,learner,behind", "wait only 3 of 4"),
+        ("old old old new,learner,stopped", "wait bank-4 does not run"),
+        ("old old old new,learner,silent,restarted", "wait bank-4 does not run"),
+        ("old old old new,learner,restarted", "delete bank-3"),
+        ("old old old old,learner new,learner,silent", "wait only 4 of 5"),
+        # A voter goes only while all voters are ready, and the others are a quorum.
+        ("old old old new,learner", "delete bank-3"),
+        ("old old old,leaving new,learner", "wait only 3 of 4"),
+        ("old old new,unready new,learner", "wait only 3 of 4"),
+        ("old old new,stopped new,learner", "wait bank-3 does not run"),
+        ("old,silent old new new,learner", "wait only 2 of 3 voters answer"),
+        ("old old,unready old new,learner", "delete bank-2"),
+        ("old old,unready new,unready new,learner", "wait only 2 of 4"),
+        ("old old new,learner", "wait the quorum needs each of the 2 voters; run `lockstep cluster add 3`"),
+        ("new new new,learner", "finish"),
+        ("new new new new,learner", "finish"),
+        # The learner of an earlier version is ready, so the budget allows a drain.
+        ("old old old new,learner,counted", "evict bank-3"),
+        ("old old new,learner,counted", "wait the quorum needs"),
+    ],
+)
+def test_rollout_chooses_its_next_step(members, step):
+    assert next_step(members, status_of(members)).startswith(step)
+
+
+def test_rollout_takes_an_unconfirmed_learner_for_a_voter():
+    members = "old old old new,learner"
+    for status in None, status_of(members) | {"leader": 0}, status_of(members) | {"voters": 4}:
+        assert next_step(members, status) == "wait only 3 of 4 members are ready"
+    assert next_step("old,unready old,unready old,unready", None) == "delete bank-1"
+
+
+def test_clients_reach_a_member_that_is_not_ready():
+    manifests = yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())
+    assert all(each["spec"]["publishNotReadyAddresses"] for each in manifests if each["kind"] == "Service")
 
 
 def test_unit_starts_reloads_and_stops_a_node(work):

@@ -68,6 +68,8 @@ data:
     | [$old[] | select((is_up | not) and (is_learner or (is_running | not) or $ready_voters == 0 or 2 * $ready_voters > $voters))] as $sick
     | [$old[] | select(is_learner)] as $old_learners
     | if $set.status.observedGeneration != $set.metadata.generation then "wait the StatefulSet has changed"
+      elif any($cluster.members[]?; .reason == "files_gone") then
+        "wait a member's files are gone, and its memory may hold the only state; run `lockstep recover`"
       elif $failing != [] then "wait \($failing[0].metadata.name) does not run with the new template yet"
       elif $sick != [] then "delete \($sick[0].metadata.name)"
       elif $up < $set.spec.replicas then "wait only \($up) of \($set.spec.replicas) members are ready"

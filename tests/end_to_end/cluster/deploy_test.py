@@ -259,6 +259,7 @@ def status_of(description):
             "node": node,
             "role": "learner" if "learner" in words else "follower",
             "state": "catching_up" if "behind" in words else "serving",
+            "reason": "files_gone" if "erased" in words else None,
             "error": "unreachable" if words & {"stopped", "silent", "missing"} else None,
         }
         for node, words in members_of(description)
@@ -296,6 +297,7 @@ def next_step(description, status):
         ("old old,unready old,unready", "wait only 1 of 3"),
         ("old old,unready old,stopped", "delete bank-3"),
         ("old,unready old,unready old,unready", "delete bank-1"),
+        ("old,unready,erased old,unready old,unready", "wait a member's files are gone"),
         # The learner goes first, and must run with the new template before a voter goes.
         ("old,learner old old old", "delete bank-1"),
         ("old old old old,learner,stopped", "delete bank-4"),

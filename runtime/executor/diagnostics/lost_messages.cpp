@@ -25,12 +25,6 @@ bool has_room_for(const std::vector<Loss>& losses, const Loss& loss) {
 
 }  // namespace
 
-bool is_lost(const Delivery& delivery, TrapKind trap) {
-  const bool is_from_actor = delivery.sender.type != 0 && !delivery.is_timer() && !delivery.is_upgrade();
-  const bool is_send = is_from_actor && delivery.role == MessageRole::plain;
-  return is_send && trap != TrapKind::refused && trap != TrapKind::no_actor;
-}
-
 std::optional<InvocationId> dismissed_by(const RecordView& record) {
   if (record.header->kind != RecordKind::dismiss || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
 

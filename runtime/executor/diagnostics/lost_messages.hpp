@@ -36,7 +36,12 @@
 namespace lockstep {
 
 /// Returns true if `delivery` is lost when it fails with `trap`.
-[[nodiscard]] bool is_lost(const Delivery& delivery, TrapKind trap);
+[[nodiscard]] inline bool is_lost(const Delivery& delivery, TrapKind trap) {
+  if (trap == TrapKind::refused || trap == TrapKind::no_actor) return false;
+
+  const bool is_from_actor = delivery.sender.type != 0 && !delivery.is_timer() && !delivery.is_upgrade();
+  return is_from_actor && delivery.role == MessageRole::plain;
+}
 
 /// Returns the invocation in a `dismiss` record, or nullopt for another kind of record or an invalid payload.
 [[nodiscard]] std::optional<InvocationId> dismissed_by(const RecordView& record);

@@ -318,8 +318,11 @@ void Execution::start_memory_checks() {
 
 void Execution::stop_output() {
   gate_.close();
-  hold_queries(true);
   snapshots_.is_forbidden.store(true, std::memory_order_relaxed);
+
+  const std::lock_guard lock(hold_mutex_);
+  is_output_stopped_ = true;
+  for (const auto& each : query_servers_) each->hold_queries(true);
 }
 
 bool Execution::has_corrupt_actor(std::uint32_t type) {
@@ -337,7 +340,8 @@ std::uint64_t Execution::corrupt_pages() const {
 }
 
 void Execution::hold_queries(bool hold) {
-  for (const auto& each : query_servers_) each->hold_queries(hold || corruption_.is_raised());
+  const std::lock_guard lock(hold_mutex_);
+  for (const auto& each : query_servers_) each->hold_queries(hold || is_output_stopped_);
 }
 
 bool Execution::have_queries_stopped() const {

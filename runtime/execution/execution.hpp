@@ -12,6 +12,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <vector>
 
@@ -248,6 +249,8 @@ class Execution {
   std::unique_ptr<ActorDirectory> directory_;
   std::unique_ptr<QueryRendezvous> rendezvous_;
   SnapshotControl snapshots_;
+  std::mutex hold_mutex_;  // Guards is_output_stopped_, so that no hold_queries(false) undoes stop_output().
+  bool is_output_stopped_ = false;
   CorruptionAlarm corruption_{[this] { stop_output(); }};
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.

@@ -16,6 +16,7 @@ namespace lockstep {
 DirectoryWatcher::DirectoryWatcher(Disk& disk, std::string directory, const SegmentMarks& segments)
     : disk_(disk), directory_(std::move(directory)), segments_(segments) {
   check();
+  missing_at_start_ = missing_snapshot_.exchange(0, std::memory_order_relaxed);
 }
 
 void DirectoryWatcher::poll(std::int64_t now_ns) {
@@ -84,7 +85,8 @@ std::string DirectoryWatcher::find_lost_segment(const HardState& state, const st
 
 void DirectoryWatcher::find_missing_snapshot(const HardState& state, const std::vector<std::string>& names) {
   std::uint64_t missing = 0;
-  if (state.snapshot_index != 0 && !std::ranges::binary_search(names, snapshot_name(state.snapshot_index))) {
+  const bool was_present = state.snapshot_index != 0 && state.snapshot_index != missing_at_start_;
+  if (was_present && !std::ranges::binary_search(names, snapshot_name(state.snapshot_index))) {
     const Result<HardState> later = load_hard_state(disk_, directory_);
     if (later && later->snapshot_index == state.snapshot_index) missing = state.snapshot_index;
   }

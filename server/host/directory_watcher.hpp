@@ -34,7 +34,7 @@ class DirectoryWatcher {
   [[nodiscard]] bool are_files_gone() const { return are_files_gone_.load(std::memory_order_acquire); }
   /// Returns a clause such as "the file hardstate was deleted". Valid once are_files_gone() is true.
   [[nodiscard]] const std::string& evidence() const { return evidence_; }
-  /// Returns the batch of the snapshot that the hard state lists, if its file is missing, and otherwise 0.
+  /// Returns the batch of the snapshot that the hard state lists, if its file has vanished since the start, or 0.
   [[nodiscard]] std::uint64_t missing_snapshot() const { return missing_snapshot_.load(std::memory_order_relaxed); }
 
  private:
@@ -55,6 +55,7 @@ class DirectoryWatcher {
   std::mutex mutex_;                                // Guards the fields below.
   std::map<std::string, FileIdentity> identities_;  // By name. That of the directory itself is empty.
   std::string evidence_;
+  std::uint64_t missing_at_start_ = 0;  // The start has not needed this snapshot.
 };
 
 }  // namespace lockstep

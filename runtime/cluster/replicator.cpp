@@ -42,7 +42,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       roster_(context_, stored_),
       skips_(context_, roster_, losses_, options.skips),
       divergence_(context_, transfer_, skips_, options.divergence),
-      corruption_(context_, transfer_, options.corruption),
+      corruption_(context_, transfer_, progress_, options.corruption),
       gate_(context_, transfer_, divergence_, losses_),
       snapshots_(context_, divergence_, stored_.snapshot),
       repair_(context_, transfer_, snapshots_),

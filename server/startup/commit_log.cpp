@@ -132,7 +132,8 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4,
                                           .is_memory_full = [&state] { return state.memory().is_full(); },
-                                          .user_reply_kib = [&state] { return state.user_reply_kib(); }};
+                                          .user_reply_kib = [&state] { return state.user_reply_kib(); },
+                                          .had_memory_fault = state.memory_faults().host_faults != 0};
   const cluster::DivergenceMonitor::Options divergence{
       .fence = state.fence(),
       .last_served = state.last_served(),

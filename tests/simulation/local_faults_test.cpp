@@ -142,6 +142,18 @@ TEST_CASE("a member whose host corrupts its memory again stays fenced, and the o
   }
 }
 
+TEST_CASE("a fault that recurs on most members, as from a query that writes, fences none of them") {
+  Cluster cluster(Victim::leader);
+  for (const std::uint32_t member : {0U, 1U, 0U, 2U, 1U}) {
+    cluster.victim = member;
+    const std::uint64_t starts = cluster.members.starts(member);
+
+    cluster.flip_bit();
+    REQUIRE(cluster.wait([&] { return cluster.members.starts(member) > starts; }, false));
+    cluster.check_healed();
+  }
+}
+
 TEST_CASE("an untracked write that a replay repeats raises its condition, and does not end the service") {
   for (const Victim role : {Victim::leader, Victim::standalone}) {
     CAPTURE(role);

@@ -44,7 +44,7 @@ void CorruptionResponse::hand_over() {
     has_only_copy_ = true;
     return context_.state.request_reopening();
   }
-  if (!options_.has_earlier_fault) return context_.state.request_reopening();
+  if (!options_.has_earlier_fault || progress_.do_peers_share_memory_fault()) return context_.state.request_reopening();
 
   log(LogLevel::error, "cluster",
       "this host has corrupted the state before, so the member does not rebuild it, and will be fenced");

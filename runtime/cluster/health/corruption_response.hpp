@@ -11,6 +11,8 @@
 ///   cover all that it has answered, and the replay shows whether a wrong result has left.
 /// * A node that no other leader has replaced may have the only copy of the state. It reopens only if it can keep that.
 /// * A member whose host has corrupted its memory before lets its peers see the corruption, and stays fenced.
+///   But if most voters have had such a fault, it is the program's, such as a query that writes. Fences would only use
+///   up the members, so this one rebuilds again.
 ///
 /// Runs on the replicator's thread.
 
@@ -19,6 +21,7 @@
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
+#include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/executor/maintenance/corruption_alarm.hpp"
 
@@ -33,8 +36,8 @@ class CorruptionResponse {
     std::function<bool()> has_room_for_copy = {};
   };
 
-  CorruptionResponse(Context& context, LeadershipTransfer& transfer, Options options)
-      : context_(context), transfer_(transfer), options_(std::move(options)) {}
+  CorruptionResponse(Context& context, LeadershipTransfer& transfer, const ProgressMonitor& progress, Options options)
+      : context_(context), transfer_(transfer), progress_(progress), options_(std::move(options)) {}
 
   void poll();
   /// Returns true if the node has asked to be reopened although no other leader has its state.
@@ -50,6 +53,7 @@ class CorruptionResponse {
 
   Context& context_;
   LeadershipTransfer& transfer_;
+  const ProgressMonitor& progress_;
   Options options_;
   Stage stage_ = Stage::intact;
   std::uint64_t deadline_ms_ = 0;

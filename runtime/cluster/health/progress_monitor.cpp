@@ -12,6 +12,7 @@ namespace lockstep::cluster {
 consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   measure();
   if (context_.pool.synced().load(std::memory_order_relaxed) != UINT64_MAX) watch_syncs();
+  if (!unconfirmed_.empty()) confirm_follower();
   const consensus::Status& status = context_.engine.status();
   const bool is_due = context_.state.now_ms() >= next_report_ms_;
   const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
@@ -19,10 +20,8 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   if (!is_due && !has_new_leader && !has_memory_changed && !has_new_report_ && status.settled == was_settled_) return 0;
   has_new_report_ = false;
   was_settled_ = status.settled;
-  if (!context_.peers.is_connected(status.leader)) followed_since_ms_ = context_.state.now_ms();
   if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
     followed_term_ = status.term;
-    followed_since_ms_ = context_.state.now_ms();
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
   }
   losses_.update();
@@ -174,6 +173,7 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.detail.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
+  if (context_.has_corrupt_memory || options_.had_memory_fault) flags |= ProgressBody::has_memory_fault;
   if (losses_.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
   if (options_.is_memory_full()) flags |= ProgressBody::is_memory_full;
   own_.user_reply_kib = options_.user_reply_kib();
@@ -210,10 +210,30 @@ MemberProblem ProgressMonitor::find_follower_problem() const {
   const ProgressBody* const leader = recent_report(context_.engine.status().leader);
   if (leader == nullptr || !leader->has(ProgressBody::is_confirmed_leader))
     return {Condition::no_leader, "no working leader is known"};
-  if (!leader->has(ProgressBody::receiver_is_behind)) return {};
+  if (leader->has(ProgressBody::receiver_is_behind)) return {Condition::behind, behind_problem};
+  if (leader->has(ProgressBody::receiver_is_unconfirmed))
+    return {Condition::behind, "the leader has not yet seen this member catch up"};
+  return {};
+}
 
-  const bool has_new_leader = context_.state.now_ms() < followed_since_ms_ + stall_limit_ms;
-  return {Condition::behind, has_new_leader ? "the leader has not yet seen this member catch up" : behind_problem};
+/// Tells one follower that it has caught up, so that it need not wait for the next regular report.
+void ProgressMonitor::confirm_follower() {
+  std::erase_if(unconfirmed_, [&](consensus::NodeId peer) { return !context_.peers.is_connected(peer); });
+
+  const auto is_confirmed = [&](consensus::NodeId peer) { return has_caught_up(peer); };
+  if (const auto peer = std::ranges::find_if(unconfirmed_, is_confirmed); peer != unconfirmed_.end())
+    send_report(*peer);
+}
+
+bool ProgressMonitor::do_peers_share_memory_fault() const {
+  const auto has_fault = [&](const consensus::Member& member) {
+    if (member.role != consensus::MemberRole::voter) return false;
+    const auto report = reports_.find(member.id);
+    return member.id == context_.self ||
+           (report != reports_.end() && report->second.body.has(ProgressBody::has_memory_fault));
+  };
+  const auto& members = context_.engine.membership();
+  return 2 * static_cast<std::size_t>(std::ranges::count_if(members, has_fault)) > consensus::voter_count(members);
 }
 
 /// The match index is 0 until the follower has answered in this term.
@@ -291,8 +311,13 @@ void ProgressMonitor::send_report(consensus::NodeId peer) {
   own_.execution_ms = execution_.recent_ms();
   own_.acknowledged = losses_.acknowledged();
   ProgressBody report = own_;
-  if (context_.engine.status().role == consensus::Role::leader && !has_caught_up(peer))
-    report.flags |= ProgressBody::receiver_is_behind;
+  if (health().is_behind(peer)) report.flags |= ProgressBody::receiver_is_behind;
+
+  unconfirmed_.erase(peer);
+  if (context_.engine.status().role == consensus::Role::leader && !has_caught_up(peer)) {
+    report.flags |= ProgressBody::receiver_is_unconfirmed;
+    unconfirmed_.insert(peer);
+  }
   context_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
 }
 

@@ -26,6 +26,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string_view>
 #include <vector>
 
@@ -49,6 +50,7 @@ struct ProgressOptions {
   std::function<bool()> is_memory_full = [] { return false; };
   /// Returns this member's ProgressBody::user_reply_kib.
   std::function<std::uint32_t()> user_reply_kib = [] { return std::uint32_t{0}; };
+  bool had_memory_fault = false;  ///< This process has rebuilt corrupt memory before.
 };
 
 /// Why a member does not count toward a quorum. It has no problem if `detail`, a string literal, is empty.
@@ -87,6 +89,8 @@ class ProgressMonitor {
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const;
+  /// Returns true if a majority of the voters has found corrupt memory, given that this member has.
+  [[nodiscard]] bool do_peers_share_memory_fault() const;
   /// Returns true if the peer has recently reported ProgressBody::can_vote.
   [[nodiscard]] bool can_vote(consensus::NodeId peer) const;
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
@@ -119,6 +123,7 @@ class ProgressMonitor {
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] MemberProblem find_problem() const;
   [[nodiscard]] MemberProblem find_follower_problem() const;
+  void confirm_follower();
   [[nodiscard]] bool has_caught_up(consensus::NodeId peer) const;
   [[nodiscard]] const ProgressBody* recent_report(consensus::NodeId peer) const;
   [[nodiscard]] std::vector<consensus::NodeId> working_followers() const;
@@ -144,8 +149,8 @@ class ProgressMonitor {
   consensus::NodeId full_follower_ = 0;  ///< On a leader, a voter whose memory is full, or 0.
   bool has_new_report_ = false;
   bool was_settled_ = false;
-  consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.
-  std::uint64_t followed_since_ms_ = 0;
+  consensus::Term followed_term_ = 0;        ///< Last term for which "following node N" was logged.
+  std::set<consensus::NodeId> unconfirmed_;  ///< The peers whose last report said receiver_is_unconfirmed.
   /// On a leader: its commit index when it last had no connection to the peer.
   std::map<consensus::NodeId, consensus::Index> missed_up_to_;
   ProgressBody own_;

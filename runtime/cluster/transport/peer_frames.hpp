@@ -175,7 +175,9 @@ struct ProgressBody {
   static constexpr std::uint32_t has_wrong_clock = 16;
   static constexpr std::uint32_t receiver_is_behind = 32;  ///< Set only by a leader.
   static constexpr std::uint32_t can_vote = 64;  ///< The sender is not recovering, and would not be after a crash.
-  static constexpr std::uint32_t is_memory_full = 128;  ///< More state could get the sender killed.
+  static constexpr std::uint32_t is_memory_full = 128;           ///< More state could get the sender killed.
+  static constexpr std::uint32_t receiver_is_unconfirmed = 256;  ///< The leader has not yet seen it catch up.
+  static constexpr std::uint32_t has_memory_fault = 512;         ///< The sender's process has found corrupt memory.
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;

@@ -35,6 +35,7 @@ def status_reports_quorum(cluster):
     leader = cluster.leader()
     text = run(lockstep, "cluster", "status", "--admin", admins[leader], admins[leader - 1], "127.0.0.1:1")
     assert "cannot connect" in text and "3 of 3 voters reachable" in text, text
+    cluster.wait("all members are ready", lambda: all(node.status()["ready"] for node in cluster.nodes))
     for admin in admins:
         assert "3 of 3 voters reachable" in run(lockstep, "cluster", "status", "--strict", "--admin", admin)
     run(lockstep, "cluster", "status", "--strict", "--admin", *admins)

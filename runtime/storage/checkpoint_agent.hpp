@@ -57,7 +57,7 @@ class CheckpointAgent final : public Agent {
   /// Adds a checkpoint to recent(), for example one computed during recovery.
   void remember(const Checkpoint& checkpoint);
 
-  /// Returns true after a failed append. Nothing may then be appended to the hash log. Do not call during save().
+  /// Returns true after a failed append. Nothing may then be appended to the hash log. Thread-safe.
   [[nodiscard]] bool log_failed() const { return log_failed_.load(std::memory_order_relaxed); }
 
   [[nodiscard]] std::vector<Checkpoint> recent() const;

@@ -199,10 +199,10 @@ Symptoms HealthMonitor::service_symptoms() const {
   if (!is_stopping_) add_hang(symptoms);
   if (state_.fence()) symptoms.add(fenced, "the node is fenced");
   if (state_.halted_before()) symptoms.add(halted, "the node is halted");
-  if (state_.execution().corruption().is_raised())
-    symptoms.add(corrupt_memory, state_.has_room_for_copy()
-                                     ? "the node's memory is corrupt"
-                                     : "the node's memory is corrupt, and its rebuild may wait for disk space");
+  if (state_.execution().corruption().is_raised()) {
+    symptoms.add(corrupt_memory, "the node's memory is corrupt");
+    if (!state_.has_room_for_copy()) symptoms.add(disk_full, "the disk has no room for a copy of the corrupt state");
+  }
 
   add_replication_symptoms(symptoms);
   return symptoms;

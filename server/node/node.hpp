@@ -68,7 +68,8 @@ class Node {
   /// if a thread does not stop, as on a frozen file system.
   [[nodiscard]] virtual Result<void> stop() = 0;
 
-  /// Returns the node's current conditions, without waiting for the disk or for a stuck thread. Thread-safe.
+  /// Returns the node's current conditions, without waiting for a stuck thread. It reads the disk only after a failed
+  /// write. Thread-safe.
   [[nodiscard]] virtual Symptoms health() const = 0;
   /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
   /// A node whose files are gone neither fails nor wants reopening, because its memory may hold the only state.

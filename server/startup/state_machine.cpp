@@ -742,7 +742,12 @@ Result<void> StateMachine::keep_corrupt_copy() {
 
   const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
   LOCKSTEP_TRY(save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, suffix));
-  kept_copy_ = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), suffix);
+
+  const std::string path = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), suffix);
+  if (hash_log_->last_index() == hashes->batch)
+    kept_copy_ = path;
+  else
+    log(LogLevel::error, "node", "{} keeps the corrupt state, because no recorded hash can check its replay", path);
   return {};
 }
 

@@ -31,7 +31,7 @@ constexpr ConditionRow condition_rows[] = {
      .alert = "LockstepFilesGone",
      .client_error = "the node's data directory is gone, so it acknowledges nothing; an operator must save its state",
      .remedies = {"do not stop the node; save its state on its host: $ cluster snapshot --admin {admin} --to "
-                  "{data}-saved"},
+                  "{rescue}"},
      .risk = "all acknowledged writes that no other node has, if this one stops before its state is saved"},
     {.condition = Condition::failed,
      .name = "failed",

@@ -85,8 +85,8 @@ struct ConditionRow {
   std::uint8_t failed_checks = 0;
   std::string_view alert = {};         ///< The Prometheus alert, if any.
   std::string_view client_error = {};  ///< Why the node turns a client away, if this condition can be the reason.
-  /// Sentences for `recover`. "$ " starts the arguments of a command, which end the sentence. {node}, {data} and
-  /// {admin} stand for the member's ID, directory and admin address.
+  /// Sentences for `recover`. "$ " starts the arguments of a command, which end the sentence. {node}, {data}, {admin}
+  /// and {rescue} stand for the member's ID, data directory, admin address and rescue directory.
   std::array<std::string_view, 4> remedies = {};
   std::string_view risk = "nothing";  ///< What the condition or a remedy may lose.
   Prerequisite prerequisite = Prerequisite::nothing;

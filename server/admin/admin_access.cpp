@@ -170,7 +170,13 @@ void AdminAccess::move_local_token() {
   std::error_code ignored;
   if (!temporary_directory_.empty()) std::filesystem::remove_all(temporary_directory_, ignored);
 
-  std::string directory = std::filesystem::temp_directory_path(ignored) / "lockstep-XXXXXX";
+  // systemd gives the service a /tmp of its own, so prefer its state directory.
+  const char* const state_directory = std::getenv("STATE_DIRECTORY");
+  const bool has_state_directory = state_directory != nullptr && ::access(state_directory, W_OK) == 0;
+  const std::filesystem::path parent =
+      has_state_directory ? state_directory : std::filesystem::temp_directory_path(ignored);
+
+  std::string directory = parent / "lockstep-XXXXXX";
   if (::mkdtemp(directory.data()) == nullptr)
     return log(LogLevel::warning, "admin", "cannot store the local admin token: {}",
                system_error("create", directory, errno).message);

@@ -483,6 +483,9 @@ std::string status_page(const NodeView& node, bool has_token) {
                     .batch_sealed = node.log.sealed_index(),
                     .batch_executed = node.executed_batch(),
                     .conditions = symptoms,
+                    .rescue_directory = symptoms.has(Condition::files_gone)
+                                            ? std::optional(rescue_directory_of(config.data))
+                                            : std::nullopt,
                     .stalled = node.health.is_stalled(),
                     .failed = symptoms.has(Condition::failed),
                     .disk_full = node.log.lacks_space(),

@@ -45,10 +45,11 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Holder, principal, a
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_seq)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
-                                                ipc, http, resp, batch_sealed, batch_executed, stalled, failed, failure,
-                                                disk_full, memory_full, journal_corrupt, clock, cluster, upgrade,
-                                                fenced, last_break, halted, stuck_calls, waiting_actors, stopped_links,
-                                                replaying, skips, bans, alerts, holders, losses, redacted)
+                                                ipc, http, resp, batch_sealed, batch_executed, rescue_directory,
+                                                stalled, failed, failure, disk_full, memory_full, journal_corrupt,
+                                                clock, cluster, upgrade, fenced, last_break, halted, stuck_calls,
+                                                waiting_actors, stopped_links, replaying, skips, bans, alerts, holders,
+                                                losses, redacted)
 
 namespace {
 
@@ -69,7 +70,7 @@ Symptoms read_conditions(const nlohmann::json& listed) {
     const auto detail = each.at("detail").get<std::string>();
     if (const std::optional<Condition> condition = find_condition(name))
       symptoms.add(*condition, detail);
-    else
+    else if (!each.value("alert", "").empty())
       symptoms.add(Condition::unreachable, fmt::format("{}; this version of the command does not know that", detail));
   }
   return symptoms;

@@ -161,7 +161,8 @@ struct NodeStatus {
   std::uint64_t batch_sealed = 0;
   std::uint64_t batch_executed = 0;
   Symptoms conditions = {};
-  bool stalled = false;  ///< The disk, the executors or a thread makes no progress.
+  std::optional<std::string> rescue_directory = {};  ///< Where the node can save its state, once its files are gone.
+  bool stalled = false;                              ///< The disk, the executors or a thread makes no progress.
   bool failed = false;
   std::optional<std::string> failure = {};
   bool disk_full = false;

@@ -2,6 +2,7 @@
 #include "server/admin/state_rescue.hpp"
 
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <chrono>
 #include <filesystem>
@@ -13,6 +14,17 @@
 #include "journal/snapshot/snapshots.hpp"
 
 namespace lockstep {
+
+std::string rescue_directory_of(const std::string& data) {
+  std::error_code ignored;
+  std::filesystem::path path = std::filesystem::absolute(data, ignored).lexically_normal();
+  if (!path.has_filename()) path = path.parent_path();
+
+  const std::string name = path.filename().string() + "-saved";
+  for (const std::filesystem::path& parent : {path.parent_path(), path})
+    if (::access(parent.c_str(), W_OK) == 0) return parent / name;
+  return std::filesystem::temp_directory_path(ignored) / name;
+}
 
 std::string StateRescue::handle_request(const std::map<std::string, std::string>& parameters) {
   nlohmann::json page{{"schema", "lockstep.cluster.save/1"}, {"outcome", "running"}};

@@ -16,6 +16,10 @@
 
 namespace lockstep {
 
+/// Returns a directory that this process can create beside the data directory `data`. If its parent is read-only, as in
+/// a container, returns one inside it, or else a temporary one.
+[[nodiscard]] std::string rescue_directory_of(const std::string& data);
+
 class StateRescue {
  public:
   /// `wake_executors` must be thread-safe. All references must outlive this object.

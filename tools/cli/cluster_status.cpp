@@ -71,6 +71,7 @@ std::string condition_note(const Symptom& symptom, const ClusterRow& row) {
     case Condition::unreachable:
       if (!row.error) break;
       return {};
+    case Condition::disconnected:
     case Condition::learner:
       return {};
     default:
@@ -82,12 +83,17 @@ std::string condition_note(const Symptom& symptom, const ClusterRow& row) {
   return condition.fails(ready_check) ? "NOT READY: " + symptom.detail : symptom.detail;
 }
 
-/// Puts the notes on the member's own state before those that are there already.
-void add_notes(ClusterRow& row) {
+void add_symptom(ClusterRow& row, const Symptom& symptom) {
+  if (row.conditions.has(symptom.condition)) return;
+
+  row.conditions.add(symptom.condition, symptom.detail);
+  if (std::string note = condition_note(symptom, row); !note.empty()) row.notes.push_back(std::move(note));
+}
+
+void add_own_report(ClusterRow& row) {
   const NodeStatus& status = row.status;
-  std::vector<std::string> notes;
-  for (const Symptom& symptom : row.conditions)
-    if (std::string note = condition_note(symptom, row); !note.empty()) notes.push_back(std::move(note));
+  std::vector<std::string>& notes = row.notes;
+  for (const Symptom& symptom : status.conditions) add_symptom(row, symptom);
 
   if (row.has_lost_data) notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
   if (status.last_break && status.cluster.accepts_requests)
@@ -96,7 +102,6 @@ void add_notes(ClusterRow& row) {
     notes.push_back(fmt::format("upgraded() has yet to run for {}", pluralize(*status.waiting_actors, "actor")));
   if (status.cluster.transferring_to != 0)
     notes.push_back(fmt::format("transferring leadership to node {}", status.cluster.transferring_to));
-  row.notes.insert(row.notes.begin(), notes.begin(), notes.end());
 }
 
 const KnownMember* find_known(const std::vector<KnownMember>& members, std::uint64_t node) {
@@ -136,7 +141,7 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
   // The member itself learns this late, because the leader's report waits behind the batches that it lacks.
-  if (known.behind) row.conditions.add(Condition::behind, std::string(cluster::behind_problem));
+  if (known.behind) add_symptom(row, {Condition::behind, std::string(cluster::behind_problem)});
   if (known.role != "learner") return;
   if (known.catch_up == "finished" || row.lag == 0)
     row.notes.emplace_back("caught up; ready for promotion");
@@ -173,7 +178,7 @@ void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members) {
     ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
     if (row.error && known.connected == true) row.notes.push_back(fmt::format("connected to node {}", authority.node));
-    if (known.clock_alarm) row.conditions.add(Condition::wrong_clock, "the clock disagrees with cluster time");
+    if (known.clock_alarm) add_symptom(row, {Condition::wrong_clock, "the clock disagrees with cluster time"});
     if (summary.leader != 0 && known.role == "voter" && (known.connected == true || known.node == summary.leader))
       ++summary.connected;
   }
@@ -183,9 +188,12 @@ void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
 void add_outside_conditions(std::vector<ClusterRow>& rows) {
   const bool is_one_silent = std::ranges::any_of(rows, [](const ClusterRow& row) { return row.error.has_value(); });
   for (ClusterRow& row : rows) {
-    if (row.error) row.conditions.add(Condition::unreachable, row.error->message);
-    if (row.role == "deposed") row.conditions.add(Condition::no_leader, "another member leads in a later term");
+    if (row.error) add_symptom(row, {Condition::unreachable, row.error->message});
+    if (row.role == "deposed") add_symptom(row, {Condition::no_leader, "another member leads in a later term"});
+
     if (is_one_silent) row.conditions.remove(Condition::disconnected);  // That member's row explains it.
+    if (const Symptom* const symptom = row.conditions.find(Condition::disconnected))
+      row.notes.push_back(symptom->detail);
   }
 }
 
@@ -284,7 +292,6 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.node = cluster.node;
   row.address = cluster.peers;
   row.role = cluster.stale ? "stuck" : cluster.role;
-  row.conditions = status.conditions;
   row.has_lost_data = cluster.lost_batches;
   row.build = cluster.build;
   row.durability = status.durability;
@@ -297,6 +304,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.members = cluster.members;
   if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
+  add_own_report(row);
   if (row.role == repairing_role) return row;
   if (row.members.empty()) return row;  // A node that has just started does not list the members yet.
   if (const KnownMember* const self = find_known(row.members, row.node); self == nullptr) {
@@ -344,7 +352,6 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
       row.notes.push_back(fmt::format("its durability is {}; use the same on all members", row.durability));
   note_divergence(summary);
   add_outside_conditions(summary.rows);
-  for (ClusterRow& row : summary.rows) add_notes(row);
   std::ranges::sort(summary.rows, {},
                     [](const ClusterRow& row) { return std::pair(row.node == 0 ? UINT64_MAX : row.node, row.admin); });
   add_member_alerts(summary);

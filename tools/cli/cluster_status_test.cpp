@@ -327,7 +327,7 @@ TEST_CASE("--strict, --quorum and `recover` follow each row of the condition tab
 
     const std::vector<Fault> faults = diagnose(report, {});
     CHECK(kinds_of(faults) == (row.fails(recover_check) ? row.name : ""));
-    CHECK(remark_on(report, {}).size() == (row.fails(recover_check) ? 0 : 1));
+    CHECK(remark_on(report, {}).size() == (row.fails(recover_check) ? 1 : 2));  // One is about the learner.
   }
 }
 
@@ -353,6 +353,25 @@ TEST_CASE("`recover` names what blocks a repair") {
   CHECK(faults_with(healthy, halted, true).at(1).blockers ==
         std::vector<std::string>{"node 3 does not answer; bring it back first"});
   CHECK(faults_with(conditions({Condition::disk_full}), halted, false).at(0).blockers.at(0).starts_with("node 1"));
+}
+
+TEST_CASE("members whose files are gone do not count toward the quorum, and none of them is the survivor") {
+  const json gone = conditions({Condition::files_gone});
+  json leaderless = page_of({.node = 3, .leader = 0, .last = 10});
+  std::vector<ClusterRow> rows{must(read_cluster_row("127.0.0.1:9003", leaderless.dump()))};
+  for (const std::uint64_t node : {1U, 2U}) {
+    json page = page_of({.node = node, .leader = 0});
+    page.update(gone);
+    rows.push_back(must(read_cluster_row(fmt::format("127.0.0.1:900{}", node), page.dump())));
+  }
+
+  const std::vector<Fault> faults = diagnose(make_cluster_report(rows, {}), {});
+  REQUIRE(kinds_of(faults).starts_with("no_quorum files_gone files_gone"));
+  CHECK(faults[0].remedies.at(1).contains("on the host of node 3"));
+  CHECK(faults[1].remedies.at(0).starts_with("do not stop the node"));
+
+  rows[0] = unreachable_row("127.0.0.1:9003");
+  for (const Fault& fault : diagnose(make_cluster_report(rows, {}), {})) CHECK_FALSE(fault.risk.starts_with("nothing"));
 }
 
 TEST_CASE("a silent member may have the only right state while another is fenced") {

@@ -28,6 +28,10 @@ std::string member_name(const ClusterRow& row) {
   return row.node == 0 ? "the node at " + row.admin : fmt::format("node {}", row.node);
 }
 
+bool has_files(const ClusterRow& row) {
+  return !row.error && !row.conditions.has(Condition::files_gone);
+}
+
 std::string risk_of(Condition condition) {
   return std::string(row_of(condition).risk);
 }
@@ -35,7 +39,8 @@ std::string risk_of(Condition condition) {
 /// Turns a remedy of the condition table into a sentence about one member.
 std::string remedy_text(std::string_view remedy, const ClusterRow& row, const std::vector<std::string>& admins) {
   const std::string text = fmt::format(fmt::runtime(remedy), fmt::arg("node", row.node), fmt::arg("admin", row.admin),
-                                       fmt::arg("data", shell_word(row.status.data)));
+                                       fmt::arg("data", shell_word(row.status.data)),
+                                       fmt::arg("rescue", shell_word(row.status.rescue_directory.value_or("DIR"))));
   const std::size_t prompt = text.find("$ ");
   if (prompt == std::string::npos) return text;
 
@@ -66,7 +71,7 @@ class ClusterDiagnosis {
 
     // A halted or fenced member does not lead, but that is no loss of the quorum.
     const bool has_other_cause = members.contains(Condition::fenced) || members.contains(Condition::halted);
-    if (lacks_quorum(has_other_cause) && !members.contains(Condition::files_gone)) {
+    if (lacks_quorum(has_other_cause) && std::ranges::any_of(cluster_.rows, has_files)) {
       add_quorum_loss(members[Condition::unreachable]);
       members.erase(Condition::unreachable);
     }
@@ -137,7 +142,8 @@ class ClusterDiagnosis {
     if (cluster_.voters == 0 || serves()) return false;
 
     const auto is_absent = [&](const ClusterRow& row) {
-      return row.error ? row.role == "voter" : row.has_lost_data && !has_other_cause;
+      if (row.error) return row.role == "voter";
+      return row.role != "learner" && (!has_files(row) || (row.has_lost_data && !has_other_cause));
     };
     return 2 * static_cast<std::size_t>(std::ranges::count_if(cluster_.rows, is_absent)) >= cluster_.voters;
   }
@@ -150,7 +156,7 @@ class ClusterDiagnosis {
     };
     const bool has_terms = std::ranges::none_of(cluster_.rows, lacks_term);
     const auto log_end = [&](const ClusterRow& row) {
-      return std::tuple(!row.error, has_terms ? row.status.cluster.last_term : row.committed_batch, row.last_batch);
+      return std::tuple(has_files(row), has_terms ? row.status.cluster.last_term : row.committed_batch, row.last_batch);
     };
     const ClusterRow& survivor = *std::ranges::max_element(cluster_.rows, {}, log_end);
 
@@ -253,6 +259,8 @@ class ClusterDiagnosis {
       fault.remedies.emplace_back(
           "to learn the state of the cluster, run this command with the address of another member");
       fault.risk = "unknown, because no member has answered";
+    } else if (std::ranges::none_of(cluster_.rows, has_files)) {
+      fault.risk = "the history, because no member that has answered still has its files; do not erase this one";
     } else if (row.node != 0 && cluster_.leader != 0 && possible_witnesses().empty()) {
       add_replacement(fault, row, "if its data is lost, ");
     }

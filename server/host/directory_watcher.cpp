@@ -65,9 +65,10 @@ std::string DirectoryWatcher::find_lost_segment(const HardState& state, const st
   for (std::uint64_t id = first; id <= state.newest_segment_id; ++id) {
     const std::string name = segment_name(id);
     if (!std::ranges::binary_search(names, name) && fate_of(name) == Fate::deleted) {
-      // Pruning removes a segment after the hard state has dropped it.
+      // Pruning and a clean stop remove a segment after the hard state has dropped it.
       const Result<HardState> later = load_hard_state(disk_, directory_);
-      if (later && id >= later->oldest_segment_id) return fmt::format("the journal segment {} was deleted", name);
+      const bool is_listed = later && id >= later->oldest_segment_id && id <= later->newest_segment_id;
+      if (is_listed) return fmt::format("the journal segment {} was deleted", name);
     }
 
     const bool may_be_open = id + max_open_segments > state.newest_segment_id;

@@ -276,9 +276,9 @@ class ClusterDiagnosis {
       fault.remedies = {
           fmt::format("do not stop the node until the state of {}, which is newer, is saved", member_name(best))};
     } else {
-      const std::string saved = shell_word(row.status.data + "-saved");
-      fault.remedies.push_back(fmt::format("if no other member has its files, stop all nodes, and then run: {}",
-                                           next_command("restore " + saved, row.status.data)));
+      fault.remedies.push_back(
+          "if no other member has its files, stop all nodes, and restore the saved FILE in an empty directory: " +
+          next_command("restore FILE", row.status.data));
     }
   }
 

@@ -598,8 +598,10 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                 if (verb == "dismiss") return handle_dismiss_request(node, parameters);
                 if (verb == "blocked") return blocked_page(node);
                 if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
-                return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
-                                      : handle_membership_request(member.changer(), verb, parameters);
+                if (verb == "skip") return handle_skip_request(*member.replicator(), parameters);
+                if (node.log.replicator().has_withdrawn())
+                  return change_page(0, {ChangeOutcome::not_leader, "this node's files are gone", 0, 0});
+                return handle_membership_request(member.changer(), verb, parameters);
               },
           .actor_hashes =
               [data = node.env.config.data](std::uint64_t after, std::uint64_t last) {

@@ -118,7 +118,7 @@ constexpr ConditionRow condition_rows[] = {
      .failed_checks = operator_checks,
      .alert = "LockstepJournalCorrupt",
      .remedies = {"start a new backup, and check the disk", "to name the file, run: $ verify --files --data {data}",
-                  "replace that file from a copy, or let the node prune it"},
+                  "replace that file from a copy and restart the node, or let the node prune it"},
      .risk = "the history in that segment; the state is intact"},
     {.condition = Condition::wrong_clock,
      .name = "wrong_clock",

@@ -147,7 +147,13 @@ Result<bool> RepairResponder::OldSegments::step(Disk& disk, const std::string& d
 void RepairResponder::start_verification_step() {
   constexpr std::uint64_t delay_ms = 5'000;  // A node that has just started needs its disk to catch up.
   if (!next_verification_ms_) next_verification_ms_ = context_.state.now_ms() + delay_ms;
-  if (context_.state.now_ms() < *next_verification_ms_) return;
+
+  // Pruning may have removed the segment that has failed.
+  const bool is_retry_due =
+      failed_with_oldest_ && *failed_with_oldest_ != context_.writer.hard_state().oldest_segment_id;
+  if (context_.state.now_ms() < *next_verification_ms_ && !is_retry_due) return;
+
+  failed_with_oldest_.reset();
   next_verification_ms_ = UINT64_MAX;
   const auto verify = [this, old = old_segments_, end_index = context_.writer.scanned_from_index()] {
     old->is_verified = old->step(context_.disk, context_.directory, end_index);
@@ -172,6 +178,7 @@ void RepairResponder::finish_verification_step() {
       is_verified.error().message, context_.directory);
   if (!context_.is_standalone) note_read_error(is_verified.error());
   old_segments_->reader.reset();
+  failed_with_oldest_ = context_.writer.hard_state().oldest_segment_id;
   next_verification_ms_ = context_.state.now_ms() + retry_ms;
 }
 

@@ -103,7 +103,8 @@ class RepairResponder {
   std::shared_ptr<OldSegments> old_segments_ =
       context_.writer.scanned_from_index() != 0 ? std::make_shared<OldSegments>() : nullptr;
   std::optional<std::uint64_t> next_verification_ms_;
-  std::atomic<bool> is_journal_corrupt_{false};  // Relaxed: it publishes no data.
+  std::optional<std::uint64_t> failed_with_oldest_;  ///< The oldest segment's ID when the last step failed, if it did.
+  std::atomic<bool> is_journal_corrupt_{false};      // Relaxed: it publishes no data.
   bool is_scanning_ = false;
   bool is_corrupt_ = false;                     ///< A read of the journal has found corruption.
   std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time for the next attempt to start a journal repair.

@@ -37,6 +37,11 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
 }
 
 MemberHealth ProgressMonitor::health() const {
+  // A new node has no membership until a leader contacts it. While it catches up, it has those from before its
+  // addition.
+  const consensus::Status& status = context_.engine.status();
+  const bool may_be_unlisted = context_.engine.membership().empty() ? status.leader == 0 : !status.recovering;
+
   MemberHealth health{.problem = problem_,
                       .has_lost_batches = losses_.has_lost_batches(),
                       .expires_ms = context_.state.now_ms() + 2 * options_.election_ms,
@@ -44,7 +49,7 @@ MemberHealth ProgressMonitor::health() const {
                       .behind = behind_,
                       .is_stalled = own_.has(ProgressBody::is_stalled),
                       .resumed_after_index = losses_.resumed_after_index(),
-                      .is_unlisted = !context_.engine.membership().empty()};
+                      .is_unlisted = may_be_unlisted};
 
   for (const consensus::Member& member : context_.engine.membership()) {
     if (member.id == context_.self) {

@@ -67,7 +67,7 @@ struct MemberHealth {
   std::bitset<64> behind = {};        ///< On a leader, bit N is set if node N is behind.
   bool is_stalled = false;            ///< The disk or the executors make no progress.
   consensus::Index resumed_after_index = 0;  ///< See LossDetector.
-  bool is_unlisted = false;                  ///< This node knows a membership, and is not in it.
+  bool is_unlisted = false;                  ///< This node was removed, or waits to be added.
   bool is_learner = false;
   consensus::NodeId disconnected_peer = 0;  ///< Any member to which this one has no connection, or 0.
 

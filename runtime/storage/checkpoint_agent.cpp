@@ -61,16 +61,24 @@ void CheckpointAgent::append(const Checkpoint& checkpoint, bool was_served) {
   if (!defers_writes_) save();
 }
 
-void CheckpointAgent::save() {
+void CheckpointAgent::save(OnFullDisk on_full_disk) {
   const std::lock_guard log_lock(log_mutex_);
   std::unique_lock lock(mutex_);
   const std::vector<HashEntry> entries = unsaved_;
   unsaved_.clear();
   lock.unlock();
-  for (const HashEntry& entry : entries) {
+
+  for (auto entry = entries.begin(); entry != entries.end(); ++entry) {
     if (log_failed()) return;
-    const auto written = log_.append(entry);
+    const auto written = log_.append(*entry);
     if (written) continue;
+
+    if (written.error().code == ErrorCode::full && on_full_disk == OnFullDisk::keep_pending) {
+      lock.lock();
+      unsaved_.insert(unsaved_.begin(), entry, entries.end());
+      return;
+    }
+
     // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
     // would look like a checkpoint that was never taken.
     log_failed_.store(true, std::memory_order_relaxed);

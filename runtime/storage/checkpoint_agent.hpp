@@ -52,8 +52,10 @@ class CheckpointAgent final : public Agent {
   /// If `is_deferred`, do_work() leaves the hash log to another thread, which must call save() periodically. It does
   /// not wake that thread, because the system calls would delay a request.
   void defer_writes(bool is_deferred) { defers_writes_ = is_deferred; }
+  /// The last call of save() must use `fail`, so that log_failed() shows whether entries are missing.
+  enum class OnFullDisk : std::uint8_t { fail, keep_pending };
   /// Appends the pending checkpoints to the hash log. May block on the disk.
-  void save();
+  void save(OnFullDisk on_full_disk = OnFullDisk::fail);
   /// Adds a checkpoint to recent(), for example one computed during recovery.
   void remember(const Checkpoint& checkpoint);
 

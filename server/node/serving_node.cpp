@@ -97,7 +97,7 @@ class FileSaver {
   FileSaver& operator=(const FileSaver&) = delete;
 
  private:
-  void save();
+  void save(CheckpointAgent::OnFullDisk on_full_disk);
 
   Clock& clock_;
   DirectoryWatcher& directory_;
@@ -112,17 +112,18 @@ FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, DirectoryW
     log(LogLevel::warning, "node",
         "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
         detached.error().message);
-  thread_.emplace("file-saver", std::chrono::milliseconds(10), [this] { save(); });
+  thread_.emplace("file-saver", std::chrono::milliseconds(10),
+                  [this] { save(CheckpointAgent::OnFullDisk::keep_pending); });
   checkpoints_.defer_writes(true);
 }
 
 FileSaver::~FileSaver() {
   checkpoints_.defer_writes(false);
   thread_.reset();
-  save();
+  save(CheckpointAgent::OnFullDisk::fail);
 }
 
-void FileSaver::save() {
+void FileSaver::save(CheckpointAgent::OnFullDisk on_full_disk) {
   try {
     directory_.poll(clock_.steady_ns());
   } catch (const std::bad_alloc&) {  // See ServingNode::poll_memory().
@@ -130,7 +131,7 @@ void FileSaver::save() {
   if (directory_.are_files_gone()) return;
 
   markers_.save();
-  checkpoints_.save();
+  checkpoints_.save(on_full_disk);
 }
 
 /// The Node that is used unless the journal needs repair. It connects client I/O to the commit log and the state

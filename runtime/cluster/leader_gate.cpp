@@ -35,14 +35,22 @@ void LeaderGate::update_candidacy() {
   may_lead_ = may_lead;
 }
 
+/// A voter forgets a silent leader at its election timeout. A learner has none, and would name that leader for ever.
+consensus::NodeId LeaderGate::leader_for_clients() const {
+  const consensus::NodeId leader = context_.engine.status().leader;
+  if (leader == context_.self || consensus::is_voter(context_.engine.membership(), context_.self)) return leader;
+  return context_.peers.is_connected(leader) ? leader : 0;
+}
+
 void LeaderGate::update() {
   update_candidacy();
   const consensus::Status& status = context_.engine.status();
   const char* const obstacle = find_obstacle();
   const bool may_sequence = obstacle == nullptr;
   Leadership& leadership = context_.leadership;
-  if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
-    leadership.leader.store(status.leader, std::memory_order_relaxed);
+  const consensus::NodeId leader = leader_for_clients();
+  if (leadership.leader.load(std::memory_order_relaxed) != leader)
+    leadership.leader.store(leader, std::memory_order_relaxed);
   if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
   const std::uint64_t batch = context_.sequencer.end().index;
   LOCKSTEP_CROSS_CHECK(!may_sequence || batch >= status.last_index,

@@ -47,6 +47,7 @@ class LeaderGate {
 
  private:
   [[nodiscard]] const char* find_obstacle() const;
+  [[nodiscard]] consensus::NodeId leader_for_clients() const;
   void update_candidacy();
 
   Context& context_;

@@ -2,63 +2,14 @@
 """Member 3 is 80 ms from the others, behind a link of limited bandwidth. It must receive the log once, report when it
 falls behind, and complete the quorum after the near follower is killed."""
 
-import asyncio
-import collections
 import contextlib
-import threading
-import time
 
 from cluster import resp_port
-from node import Redis, capture, free_ports
+from far_member import Relay
+from node import Redis, capture
 from programs import kv, lockstep
 
 far, one_way_s, bytes_per_s = 2, 0.04, 2_000_000
-hello_bytes, node_offset = 160, 48  # The first frame from a dialer, and the place of its node ID (peer_frames.hpp).
-
-
-class Relay:
-    """Forwards the peer connections to each member, and shapes those of the far member."""
-
-    def __init__(self):
-        self.bytes_to_far = collections.Counter()  # By the sender's host.
-        self.bytes_per_s = bytes_per_s
-        self.loop = asyncio.new_event_loop()
-        threading.Thread(target=self.loop.run_forever, daemon=True).start()
-
-    def listen(self, host, address, port):
-        async def accept(reader, writer):
-            with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
-                hello = await reader.readexactly(hello_bytes)
-                dialer = hello[node_offset] - 1
-                from_host, to_host = await asyncio.open_connection("127.0.0.1", port)
-                to_host.write(hello)
-                await asyncio.gather(
-                    self.copy(reader, to_host, dialer, host), self.copy(from_host, writer, host, dialer)
-                )
-
-        server = asyncio.start_server(accept, *address.split(":"), reuse_address=True)
-        asyncio.run_coroutine_threadsafe(server, self.loop).result()
-
-    async def copy(self, reader, writer, source, target):
-        packets = asyncio.Queue()
-
-        async def deliver():
-            while packet := await packets.get():
-                await asyncio.sleep(packet[0] - time.monotonic())
-                if not writer.is_closing():
-                    writer.write(packet[1])
-            writer.close()
-
-        delivery, free_at = asyncio.create_task(deliver()), 0
-        with contextlib.suppress(OSError):
-            while data := await reader.read(16384):
-                self.bytes_to_far[source] += len(data) if target == far else 0
-                if far in (source, target):
-                    free_at = max(free_at, time.monotonic()) + len(data) / self.bytes_per_s
-                    await asyncio.sleep(max(0, free_at - 0.01 - time.monotonic()))
-                packets.put_nowait((free_at + one_way_s if free_at else 0, data))
-        packets.put_nowait(None)
-        await delivery
 
 
 def write(cluster, count, value):
@@ -72,11 +23,10 @@ def strict_status(cluster):
 
 
 def test_far_follower(new_cluster):
-    relay = Relay()
+    relay = Relay(far, bytes_per_s, one_way_s)
     cluster = new_cluster(kv, {"cluster.election_ms": 2000}, resp=True, start=False)
-    for host, port in enumerate(free_ports(3)):
-        relay.listen(host, cluster.peers[host], port)
-        cluster.overrides[host] = {"cluster.listen": f"127.0.0.1:{port}"}
+    for host in range(3):
+        cluster.overrides[host] = relay.listen(host, cluster.peers[host])
     cluster.start(0, 1, 2)
     if cluster.leader() == far:
         cluster.change("transfer", 1)

@@ -2,7 +2,6 @@
 """A leader with a frozen disk or a stuck thread is replaced, and a lost data directory raises an alarm. The status
 reports each of these problems."""
 
-import ctypes
 import http.client
 import os
 import shutil
@@ -11,13 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from host_faults import stopped_thread
 from node import Redis, capture, run, timeout_s
 from poison_node import poison_add, poison_total
 from programs import bank, lockstep, poison
-from support import private_mounts, thread_named
-
-ptrace = ctypes.CDLL(None).ptrace
-ptrace_seize, ptrace_interrupt, ptrace_detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000
+from support import private_mounts
 
 
 def wait_status(cluster, phrase, status):
@@ -49,16 +46,8 @@ def test_stuck_threads(cluster):
     for name, reason in (("executor-0", "the executors have stalled"), ("perimeter", "thread 'perimeter' is stuck")):
         cluster.wait_healthy()
         leader = cluster.leader()
-        thread = thread_named(cluster.nodes[leader], name)
-        assert thread, f"the node has no thread named {name}"
-        if ptrace(ptrace_seize, thread, None, None) != 0:
-            pytest.skip("ptrace is not permitted")
-        try:
-            ptrace(ptrace_interrupt, thread, None, None)
-            os.waitpid(thread, wait_for_threads)
+        with stopped_thread(cluster.nodes[leader], name):
             wait_replaced(cluster, leader, reason)
-        finally:
-            ptrace(ptrace_detach, thread, None, None)
         cluster.wait_log("following node", leader)
         cluster.wait_log(", because ", leader)
 

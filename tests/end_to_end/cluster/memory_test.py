@@ -8,37 +8,15 @@ import json
 import os
 import shutil
 import signal
-import tempfile
 import time
 from pathlib import Path
 
 import pytest
 
+from host_faults import Cgroup
 from node import Process, Redis, run, timeout_s
 from programs import ledgers, lockstep
 from support import fails, run_json
-
-
-class Cgroup:
-    """A new memory cgroup below that of this process."""
-
-    def __init__(self):
-        own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-        self.is_v2 = "memory" not in own
-        parent = Path("/sys/fs/cgroup" + (own[""] if self.is_v2 else "/memory" + own["memory"]))
-        if (
-            not os.access(parent, os.W_OK)
-            or self.is_v2
-            and "memory" not in (parent / "cgroup.subtree_control").read_text()
-        ):
-            pytest.skip("cannot create a memory cgroup; ./dev test --vm runs this test")
-        self.path = Path(tempfile.mkdtemp(prefix="lockstep-", dir=parent))
-        self.launcher = ("sh", "-c", f'echo $$ >{self.path}/cgroup.procs && exec "$@"', "sh")
-        if self.is_v2:
-            (self.path / "memory.oom.group").write_text("1")
-
-    def limit(self, mib):
-        (self.path / ("memory.max" if self.is_v2 else "memory.limit_in_bytes")).write_text(f"{mib}M")
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
+from host_faults import stop_and_corrupt
 from node import Redis, capture, run, wait_until
 from poison_node import poison_add, poison_probe, poison_total
 from programs import lockstep, poison
@@ -142,13 +142,6 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
             lambda: "crashed the program" in str(Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")),
         )
     cluster.stop_and_verify()
-
-
-def stop_and_corrupt(cluster, i):
-    cluster.stop(i)
-    with min(Path(cluster.data(i)).glob("seg-*.jnl")).open("r+b") as segment:
-        segment.seek(8192)
-        segment.write(bytes(1 << 20))
 
 
 def admin_port_reports_the_repair(node, admin):

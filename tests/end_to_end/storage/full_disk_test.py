@@ -2,42 +2,23 @@
 """On a full disk, a node pauses its clients, keeps serving queries and resumes when space is freed. It also starts on a full
 disk, and it prunes a journal that fills the disk. Requires root to mount a small tmpfs."""
 
-import contextlib
 import glob
 import os
 import re
 import select
 import socket
-import tempfile
 
 import pytest
 
+from host_faults import fill, small_disk
 from hostile import hello
-from node import Redis, capture, run, timeout_s
+from node import Redis, run, timeout_s
 from poison_node import poison_total
 from programs import kv, lockstep, poison
-from support import private_mounts, serve, with_resp
+from support import serve, with_resp
 
 pipeline = 64
 settings = {"threads.spin_us": 0, "snapshots.every_bytes": 0}
-
-
-@contextlib.contextmanager
-def small_disk(megabytes):
-    private_mounts()
-    with tempfile.TemporaryDirectory() as mount:
-        if capture("mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "lockstep-test", mount).returncode != 0:
-            pytest.skip("cannot mount a tmpfs")
-        try:
-            yield mount
-        finally:
-            run("umount", mount)
-
-
-def fill(path):
-    with open(path, "wb", buffering=0) as file, contextlib.suppress(OSError):
-        while True:
-            file.write(bytes(1 << 16))
 
 
 class Adder:

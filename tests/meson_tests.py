@@ -32,6 +32,8 @@ STAGE_OF_SUITE = {
 }
 SUITES = set(STAGE_OF_SUITE)
 
+CONDITION_ROLES = "conditions_standalone conditions_leader conditions_follower conditions_learner"
+
 # What must be installed besides the groups build and test, and the tests that need it. A word on the left is a package
 # or a group of packages.list, or one of PREPARED_BY_DEV.
 NEEDS = {
@@ -41,16 +43,16 @@ NEEDS = {
         "client_scenario console earlier_version exchange_demo game samples typescript_client"
     ),
     "cmake make": "sdk",
-    "console": "console samples tutorial",
+    "console": f"console samples tutorial {CONDITION_ROLES}",
     "e2fsprogs": "health power_cut",
     "ffi": "go_and_java",
     "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",
     "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
     "jq": "deploy",
     "kubernetes": "kubernetes",
-    "libfaketime": "clock golden personal_data",
+    "libfaketime": f"clock golden personal_data conditions {CONDITION_ROLES}",
     "libraries": "libraries",
-    "mount": "addresses backup cluster_rounds_bank cluster_rounds_kv full_disk health poison power_cut",
+    "mount": f"addresses backup cluster_rounds_bank cluster_rounds_kv full_disk health poison power_cut conditions {CONDITION_ROLES}",
     "mypy": "typed_python",
     "nginx-light python3-websockets": "websocket",
     "node-redis redis-server": "redis",

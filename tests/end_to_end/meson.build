@@ -145,6 +145,12 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
   test('online_' + name, python, args: [pytest, files('cluster/online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client, profiler], suite: 'end_to_end', timeout: 300)
 endforeach
+test('conditions', python, args: [pytest, files('cluster/conditions_test.py'), '-m', 'quick'], env: pytest_env, depends: patients,
+  suite: 'end_to_end', timeout: 900, priority: 10)
+foreach role : ['standalone', 'leader', 'follower', 'learner']
+  test('conditions_' + role, python, args: [pytest, files('cluster/conditions_test.py'), '-k', '@0@-idle or @0@-loaded'.format(role)],
+    env: pytest_env, depends: patients, suite: 'end_to_end_rest', timeout: 1800, priority: 20)
+endforeach
 foreach name, road : {'divergence_recovery': 'field', 'hosted_recovery': 'unchecked', 'hosted_checksum_recovery': 'checksum'}
   test(name, python, args: [pytest, files('docs' / 'divergence_recovery_test.py'), '-k', road], env: pytest_env,
     depends: [cards, cards_fixed, hosted_roads, lockstep], suite: 'end_to_end_rest', timeout: 900, priority: 10)

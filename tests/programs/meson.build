@@ -12,6 +12,7 @@ subdir('hosted')
 subdir('inspected')
 subdir('market')
 subdir('poison')
+subdir('patient')  # It uses the messages of poison.
 subdir('shop')
 subdir('vault')
 subdir('world')

@@ -20,6 +20,7 @@ constexpr std::size_t max_jobs = 16;
 constexpr std::ptrdiff_t max_running_replays = 2;
 constexpr std::ptrdiff_t max_running_others = 4;
 constexpr std::uint64_t max_job_output_bytes = 8 << 20;
+constexpr std::uint64_t small_job_bytes = 8 << 20;  // The page of the cluster must work on a full node.
 constexpr std::uint64_t fastest_growth_bytes_per_ms = 8 << 20;
 constexpr auto job_poll_timeout = 10s;
 constexpr auto idle_command_timeout = 120s;
@@ -154,8 +155,10 @@ void Jobs::enforce_memory_limit() {
     largest_bytes = bytes;
     largest = &job;
   }
-  const std::uint64_t limit_bytes =
-      std::min(MemoryBudget{read_memory_use()}.spare_bytes() + total_bytes, host_limits().memory_bytes) / 2;
+
+  const std::uint64_t available_bytes =
+      std::min(MemoryBudget{read_memory_use()}.spare_bytes() + total_bytes, host_limits().memory_bytes);
+  const std::uint64_t limit_bytes = std::max(available_bytes / 2, small_job_bytes);
   if (total_bytes <= limit_bytes) {
     next_memory_check_ = now + memory_check_interval(limit_bytes - total_bytes);
     return;

@@ -20,7 +20,8 @@ constexpr std::size_t max_jobs = 16;
 constexpr std::ptrdiff_t max_running_replays = 2;
 constexpr std::ptrdiff_t max_running_others = 4;
 constexpr std::uint64_t max_job_output_bytes = 8 << 20;
-constexpr std::uint64_t small_job_bytes = 8 << 20;  // The page of the cluster must work on a full node.
+/// The page of the cluster must work on a full node. Its command shares most of these bytes with the node.
+constexpr std::uint64_t small_job_bytes = 24 << 20;
 constexpr std::uint64_t fastest_growth_bytes_per_ms = 8 << 20;
 constexpr auto job_poll_timeout = 10s;
 constexpr auto idle_command_timeout = 120s;

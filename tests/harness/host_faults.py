@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node import capture, run
+from node import capture, run, wait_until
 from support import private_mounts, thread_named
 
 ptrace = ctypes.CDLL(None).ptrace
@@ -37,6 +37,11 @@ class Cgroup:
 
     def limit(self, mib):
         (self.path / ("memory.max" if self.is_v2 else "memory.limit_in_bytes")).write_text(f"{mib}M")
+
+    def remove(self):
+        """Waits for the children of a killed node, which end after it."""
+        wait_until("the cgroup is empty", lambda: not (self.path / "cgroup.procs").read_text())
+        self.path.rmdir()
 
 
 @contextlib.contextmanager

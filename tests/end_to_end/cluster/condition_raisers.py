@@ -209,7 +209,7 @@ def disk_full(site):
 @raiser()
 def memory_full(site):
     cgroup = Cgroup()
-    site.cleanup.callback(cgroup.path.rmdir)
+    site.cleanup.callback(cgroup.remove)
     site.launchers[site.subject] = cgroup.launcher
     cgroup.limit(400)
     site.open()

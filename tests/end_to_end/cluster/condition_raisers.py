@@ -360,7 +360,7 @@ def corrupt_memory(site):
     kill_all(site, site.other_voters())
     fill(f"{disk}/unrelated")
     flip_bit_in_memory(site)
-    expect(site, "corrupt_memory", rejects=True)
+    expect(site, "corrupt_memory", besides=["disk_full"], rejects=True)
 
     os.unlink(f"{disk}/unrelated")
     site.start(*site.other_voters())

@@ -332,7 +332,7 @@ Admission Intake::read_shortage() const {
 /// A standalone node steps down like a member, so that its waiting clients learn the reason and retry.
 [[gnu::noinline]] void Intake::close() {
   if (destinations_.leadership == nullptr) constant_leadership_.step_down();
-  if (outage().cause == Condition::corrupt_memory) takes_queries_ = false;
+  if (outage().has_corrupt_memory) takes_queries_ = false;
 }
 
 /// The members halt for a moment while they agree on a skip. A client must retry through that as through an election.

@@ -96,15 +96,13 @@ void HealthMonitor::publish_outage() {
   const auto is_told = [](const Symptom& symptom) { return !row_of(symptom.condition).client_error.empty(); };
   const auto told = std::ranges::find_if(symptoms, is_told);
 
-  Outage outage{.cause = told != symptoms.end() ? told->condition : Condition::no_leader,
-                .is_lasting = has_long_lacked_leader(),
-                .is_disk_full = is_journal_blocked(),
-                .is_behind = env_.is_member() && is_behind(symptoms)};
-  for (const Condition closing : {Condition::files_gone, Condition::corrupt_memory}) {
-    if (!symptoms.has(closing)) continue;
-    outage.cause = closing;
-    outage.is_closed = true;
-  }
+  const bool has_corrupt_memory = symptoms.has(Condition::corrupt_memory);
+  const Outage outage{.cause = told != symptoms.end() ? told->condition : Condition::no_leader,
+                      .is_lasting = has_long_lacked_leader(),
+                      .is_closed = has_corrupt_memory || symptoms.has(Condition::files_gone),
+                      .is_disk_full = is_journal_blocked(),
+                      .is_behind = env_.is_member() && is_behind(symptoms),
+                      .has_corrupt_memory = has_corrupt_memory};
 
   const Outage before = outage_.exchange(outage, std::memory_order_relaxed);
   if (outage == before) return;

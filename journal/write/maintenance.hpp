@@ -44,12 +44,20 @@ struct SegmentStart {
   std::uint64_t first_index = 0;  ///< Index of the segment's first batch, or of the next batch if it is empty.
 };
 
-/// Tells another thread which segment files the journal depends on. Both IDs only rise.
+/// Tells another thread which segment files the journal depends on. The marks only rise.
 struct SegmentMarks {
   /// A start from the newest snapshot needs no earlier segment. Relaxed: it publishes no data.
   std::atomic<std::uint64_t> first_needed{0};
   /// No later segment gets a new file. The release store precedes the rename of that file.
   std::atomic<std::uint64_t> last_packed{0};
+
+  /// The place of a block, in one word.
+  struct alignas(8) Block {
+    std::uint32_t segment_id = 0;  ///< 0 stands for no block.
+    std::uint32_t sector = 0;      ///< Its offset in units of disk_block_bytes.
+  };
+  /// The latest block that this process has made durable. Relaxed: the disk has the data.
+  std::atomic<Block> last_durable{};
 };
 
 class JournalMaintenance {

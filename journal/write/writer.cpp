@@ -283,7 +283,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   slot.mode = replaces_sync ? WriteMode::synced : WriteMode::plain;
   if (durability() == Durability::none) slot.mode = WriteMode::background;
   ++submitted_;
-  if (slot.mode == WriteMode::synced) begin_sync({submitted_, position_.index, position_.chain});
+  if (slot.mode == WriteMode::synced) begin_sync({submitted_, position_.index, position_.chain, offset_});
   slot.offset = offset_;
   slot.block_no = header.block_no;
   slot.total_bytes = block_total_bytes(payload.size());
@@ -410,6 +410,7 @@ int JournalWriter::advance_tasks() {
     written_index_ = next.index;
     witness_.set_index(written_index_);
     written_chain_ = next.chain;
+    written_offset_ = next.offset;
   }
 }
 
@@ -426,6 +427,10 @@ int JournalWriter::advance_tasks() {
   durable_index_ = sync_covers_.index;
   durable_chain_ = sync_covers_.chain;
   idle_since_ns_ = now_ns;
+
+  const SegmentMarks::Block block{static_cast<std::uint32_t>(segment_.header.segment_id),
+                                  static_cast<std::uint32_t>(sync_covers_.offset / disk_block_bytes)};
+  maintenance_.marks().last_durable.store(block, std::memory_order_relaxed);
 }
 
 void JournalWriter::begin_sync(const Progress& covered) {
@@ -446,7 +451,7 @@ inline std::int64_t JournalWriter::sync_due_ns() const {
 }
 
 int JournalWriter::sync_written() {
-  begin_sync({written_, written_index_, written_chain_});
+  begin_sync({written_, written_index_, written_chain_, written_offset_});
   ++outstanding_;
   disk_->submit_sync(segment_.file, sync_token);
   return 1;

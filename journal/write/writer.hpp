@@ -172,6 +172,7 @@ class JournalWriter {
     std::uint64_t block = 0;
     std::uint64_t index = 0;
     Digest chain;
+    std::uint64_t offset = 0;  ///< Of the last block.
   };
   enum class Stage {
     open,          ///< segment_ accepts blocks.
@@ -285,6 +286,7 @@ class JournalWriter {
   std::uint64_t truncate_block_ = 0;
   std::uint64_t written_index_ = 0;
   Digest written_chain_;
+  std::uint64_t written_offset_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
   std::int64_t idle_since_ns_ = 0;

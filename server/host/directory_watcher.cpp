@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
@@ -54,7 +55,35 @@ std::string DirectoryWatcher::find_evidence() {
   if (!state || !names) return {};
 
   find_missing_snapshot(*state, *names);
-  return find_lost_segment(*state, *names);
+  if (std::string lost = find_lost_segment(*state, *names); !lost.empty()) return lost;
+
+  // The writer goes on behind the damage, so the block of the previous check is the one that shows it.
+  const SegmentMarks::Block latest = segments_.last_durable.load(std::memory_order_relaxed);
+  const SegmentMarks::Block earlier = std::exchange(watched_block_, latest);
+  if (!is_erased(earlier)) return {};
+  return fmt::format("the journal segment {} was overwritten or truncated", segment_name(earlier.segment_id));
+}
+
+/// A copy over the file, or a truncation, keeps its identity. Both leave zeros where the newest blocks were.
+bool DirectoryWatcher::is_erased(SegmentMarks::Block block) {
+  if (block.segment_id == 0) return false;
+  if (open_segment_id_ != block.segment_id) {
+    // Direct reads leave no pages in the cache, which the journal's writes would have to evict.
+    auto file = OwnedFile::open(disk_, directory_ + "/" + segment_name(block.segment_id), OpenMode::write_direct);
+    if (!file) return false;
+    open_segment_ = std::move(*file);
+    open_segment_id_ = block.segment_id;
+  }
+
+  AlignedBuffer sector(disk_block_bytes);
+  const auto read = disk_.read(open_segment_.id(), std::uint64_t{block.sector} * disk_block_bytes, sector.span());
+  const auto is_zero = [](std::byte byte) { return byte == std::byte{0}; };
+  if (!read || !std::ranges::all_of(sector.span().first(*read), is_zero)) return false;
+
+  // Packing and pruning shorten a file too.
+  const Result<HardState> later = load_hard_state(disk_, directory_);
+  return later && block.segment_id >= later->oldest_segment_id &&
+         block.segment_id > segments_.last_packed.load(std::memory_order_acquire);
 }
 
 std::string DirectoryWatcher::find_lost_segment(const HardState& state, const std::vector<std::string>& names) {

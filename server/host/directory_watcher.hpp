@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Notices that a running node's files were deleted, replaced or unmounted. The journal writes through descriptors, so
-/// it would go on acknowledging batches that no restart can find.
+/// Notices that a running node's files were deleted, overwritten or unmounted. The journal writes through descriptors,
+/// so it would go on acknowledging batches that no restart can find.
 ///
 /// A verdict is final, so it needs proof. An error other than a missing file proves nothing, and is left to the
 /// journal. Thread-safe. All functions but are_files_gone() may block.
@@ -43,6 +43,7 @@ class DirectoryWatcher {
   [[nodiscard]] std::string find_evidence();
   [[nodiscard]] std::string find_lost_segment(const HardState& state, const std::vector<std::string>& names);
   void find_missing_snapshot(const HardState& state, const std::vector<std::string>& names);
+  [[nodiscard]] bool is_erased(SegmentMarks::Block block);
   [[nodiscard]] Fate fate_of(const std::string& name);
 
   Disk& disk_;
@@ -55,6 +56,9 @@ class DirectoryWatcher {
   std::mutex mutex_;                                // Guards the fields below.
   std::map<std::string, FileIdentity> identities_;  // By name. That of the directory itself is empty.
   std::string evidence_;
+  SegmentMarks::Block watched_block_;
+  OwnedFile open_segment_;
+  std::uint32_t open_segment_id_ = 0;
   std::uint64_t missing_at_start_ = 0;  // The start has not needed this snapshot.
 };
 

@@ -178,23 +178,39 @@ TEST_CASE("an untracked write that a replay repeats raises its condition, and do
   }
 }
 
-void remove_files(MemoryDisk& disk, std::string_view prefix) {
-  for (const std::string& name : must(disk.list("/node")))
-    if (name.starts_with(prefix)) REQUIRE(disk.remove("/node/" + name));
+enum class Damage { delete_all, delete_segments, delete_hard_state, overwrite_segments };
+
+void damage_files(MemoryDisk& disk, Damage damage) {
+  const std::string_view prefix = damage == Damage::delete_all          ? ""
+                                  : damage == Damage::delete_hard_state ? "hardstate"
+                                                                        : "seg-";
+  for (const std::string& name : must(disk.list("/node"))) {
+    const std::string path = "/node/" + name;
+    if (!name.starts_with(prefix)) continue;
+
+    if (damage == Damage::overwrite_segments)
+      disk.overwrite(path, 0, std::vector<std::byte>(disk.bytes(path).size()));
+    else
+      REQUIRE(disk.remove(path));
+  }
 }
 
 TEST_CASE("a node whose files are gone stops acknowledging, stays live, and leaves the service to its peers") {
   for (const Victim role : victims) {
-    for (const std::string_view prefix : {"", "seg-", "hardstate"}) {
+    for (const Damage damage :
+         {Damage::delete_all, Damage::delete_segments, Damage::delete_hard_state, Damage::overwrite_segments}) {
       CAPTURE(role);
-      CAPTURE(prefix);
+      CAPTURE(damage);
       Cluster cluster(role);
       SimulatedMembers& members = cluster.members;
       const std::uint64_t starts = members.starts(cluster.victim);
 
-      remove_files(members.at(cluster.victim).disk(), prefix);
+      cluster.wait([] { return false; }, false, second_ns / 2);
+      damage_files(members.at(cluster.victim).disk(), damage);
       const auto is_noticed = [&] { return cluster.health(cluster.victim).has(Condition::files_gone); };
-      REQUIRE_MESSAGE(cluster.wait(is_noticed, true, second_ns), members.describe());
+      // These small segments fill between two checks. A sealed one is left to the scan of old segments.
+      const bool is_loaded = damage != Damage::overwrite_segments;
+      REQUIRE_MESSAGE(cluster.wait(is_noticed, is_loaded, second_ns), members.describe());
       cluster.wait([] { return false; }, true, second_ns / 2);
 
       const std::uint64_t replied = cluster.clients.replied();

@@ -313,6 +313,15 @@ TEST_CASE_FIXTURE(Fixture, "a returning member passes no probe until it has what
   heal_and_check();
 }
 
+TEST_CASE_FIXTURE(Fixture, "a member that wakes from a pause is not ready on the reports that have waited for it") {
+  members.pause(third, 20 * election_ns);
+  run_for(19 * election_ns);
+  for (const std::uint32_t member : {leader, second}) members.pause(member, 20 * election_ns);
+
+  CHECK_FALSE(members.wait([&] { return not_ready(third).empty(); }, 10 * election_ns));
+  heal_and_check();
+}
+
 TEST_CASE_FIXTURE(Fixture, "a member that starts without a leader is live, but not ready") {
   for (const std::uint32_t member : {leader, second, third}) kill(member);
   members.start(third);

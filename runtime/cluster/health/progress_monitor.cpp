@@ -30,6 +30,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
     for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
   watch_memory();
   if (!is_due) return 0;
+  notice_pause();
   next_report_ms_ = context_.state.now_ms() + options_.election_ms / 4 + 1;
   losses_.store();
   watch_executors();
@@ -332,6 +333,13 @@ void ProgressMonitor::report_loss() {
   for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
 }
 
+/// After a pause of this process, its sockets deliver the reports that were sent during the pause. They prove nothing.
+void ProgressMonitor::notice_pause() {
+  const std::uint64_t now_ms = context_.state.now_ms();
+  if (next_report_ms_ != 0 && now_ms > next_report_ms_ + 2 * options_.election_ms)
+    backlog_until_ms_ = now_ms + options_.election_ms / 2;
+}
+
 void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& report) {
   if (peer >= report.acknowledged.size()) return;
   PeerReport& known = reports_[peer];
@@ -339,7 +347,9 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
     log(LogLevel::error, "cluster", "node {} has lost acknowledged batches; it does not vote until it has caught up",
         peer);
   if (report.lost_index != 0) losses_.note_lost_batch(peer, report.lost_index);
-  known = {report, context_.state.now_ms() + 2 * options_.election_ms};
+  notice_pause();
+  const std::uint64_t now_ms = context_.state.now_ms();
+  known = {report, now_ms < backlog_until_ms_ ? 0 : now_ms + 2 * options_.election_ms};
   has_new_report_ = true;
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
   // Ignore a former member's report from an older term. It may count batches that `recover force-reconfigure`

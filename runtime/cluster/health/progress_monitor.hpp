@@ -124,6 +124,7 @@ class ProgressMonitor {
   [[nodiscard]] MemberProblem find_problem() const;
   [[nodiscard]] MemberProblem find_follower_problem() const;
   void confirm_follower();
+  void notice_pause();
   [[nodiscard]] bool has_caught_up(consensus::NodeId peer) const;
   [[nodiscard]] const ProgressBody* recent_report(consensus::NodeId peer) const;
   [[nodiscard]] std::vector<consensus::NodeId> working_followers() const;
@@ -156,8 +157,9 @@ class ProgressMonitor {
   ProgressBody own_;
   MemberProblem problem_ = MemberHealth{}.problem;
   std::uint64_t next_report_ms_ = 0;
-  std::uint64_t step_down_at_ms_ = 0;  ///< When this slow leader next tries to transfer leadership, or 0.
-  std::size_t transfers_ = 0;          ///< Leadership transfers tried since this leader became slow.
+  std::uint64_t backlog_until_ms_ = 0;  ///< A report that arrives before this time may be old.
+  std::uint64_t step_down_at_ms_ = 0;   ///< When this slow leader next tries to transfer leadership, or 0.
+  std::size_t transfers_ = 0;           ///< Leadership transfers tried since this leader became slow.
 };
 
 }  // namespace lockstep::cluster

@@ -351,13 +351,13 @@ TEST_CASE("`recover` names what blocks a repair") {
 
   CHECK(faults_with(healthy, halted, false).at(0).blockers.empty());
   CHECK(faults_with(healthy, halted, true).at(1).blockers ==
-        std::vector<std::string>{"node 3 does not answer; bring it back first"});
+        std::vector<std::string>{"node 3 does not answer, and the remedy may need it"});
   CHECK(faults_with(conditions({Condition::disk_full}), halted, false).at(0).blockers.at(0).starts_with("node 1"));
 }
 
 TEST_CASE("members whose files are gone do not count toward the quorum, and none of them is the survivor") {
   const json gone = conditions({Condition::files_gone});
-  json leaderless = page_of({.node = 3, .leader = 0, .last = 10});
+  json leaderless = page_of({.node = 3, .leader = 0});
   std::vector<ClusterRow> rows{must(read_cluster_row("127.0.0.1:9003", leaderless.dump()))};
   for (const std::uint64_t node : {1U, 2U}) {
     json page = page_of({.node = node, .leader = 0});
@@ -369,6 +369,11 @@ TEST_CASE("members whose files are gone do not count toward the quorum, and none
   REQUIRE(kinds_of(faults).starts_with("no_quorum files_gone files_gone"));
   CHECK(faults[0].remedies.at(1).contains("on the host of node 3"));
   CHECK(faults[1].remedies.at(0).starts_with("do not stop the node"));
+
+  rows[0] = row_of({.node = 3, .leader = 0, .last = 10});  // Its log lacks what the others have executed.
+  const std::vector<Fault> lagging = diagnose(make_cluster_report(rows, {}), {});
+  REQUIRE(kinds_of(lagging) == "unreachable files_gone files_gone");
+  CHECK(lagging[1].remedies.at(1).contains("restore FILE"));
 
   rows[0] = unreachable_row("127.0.0.1:9003");
   for (const Fault& fault : diagnose(make_cluster_report(rows, {}), {})) CHECK_FALSE(fault.risk.starts_with("nothing"));
@@ -388,9 +393,10 @@ TEST_CASE("a silent member may have the only right state while another is fenced
   const std::vector<Fault> faults = faults_with(healthy, conditions({Condition::fenced}), true);
   REQUIRE(kinds_of(faults) == "unreachable fenced");
   for (const Fault& fault : faults) {
-    CHECK(fault.risk.starts_with("the state that clients saw, because only node 3 may have it"));
+    CHECK(fault.risk.starts_with("the only right state, which node 3 may have"));
     CHECK_FALSE(mentions(fault, "cluster remove"));
   }
+  CHECK(faults[1].risk.contains("do not kill a member that still serves"));
 }
 
 TEST_CASE("a forced reconfiguration is suggested only without a quorum, and for the longest log") {

@@ -15,8 +15,10 @@
 #include "base/text.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/invocation_id.hpp"
+#include "journal/format/snapshot_format.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/skips.hpp"
+#include "replay/core/data_directory.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "tools/cli/output.hpp"
@@ -71,7 +73,7 @@ class ClusterDiagnosis {
 
     // A halted or fenced member does not lead, but that is no loss of the quorum.
     const bool has_other_cause = members.contains(Condition::fenced) || members.contains(Condition::halted);
-    if (lacks_quorum(has_other_cause) && std::ranges::any_of(cluster_.rows, has_files)) {
+    if (lacks_quorum(has_other_cause) && !is_newest_state_in_memory()) {
       add_quorum_loss(members[Condition::unreachable]);
       members.erase(Condition::unreachable);
     }
@@ -97,6 +99,17 @@ class ClusterDiagnosis {
     return std::ranges::any_of(cluster_.rows, [](const ClusterRow& row) { return row.leader != 0 && row.is_ready(); });
   }
 
+  /// Returns true if a member whose files are gone has executed batches that no answering member has on its disk.
+  [[nodiscard]] bool is_newest_state_in_memory() const {
+    const ClusterRow* const best = most_advanced_member();
+    if (best == nullptr || has_files(*best)) return false;
+
+    const auto has_stored_it = [&](const ClusterRow& row) {
+      return has_files(row) && row.last_batch >= best->applied_batch;
+    };
+    return std::ranges::none_of(cluster_.rows, has_stored_it);
+  }
+
   /// Returns the members that cannot show their state, if the others disagree about it.
   [[nodiscard]] Rows possible_witnesses() const {
     const auto is_fenced = [](const ClusterRow& row) { return row.conditions.has(Condition::fenced); };
@@ -112,7 +125,7 @@ class ClusterDiagnosis {
 
   [[nodiscard]] static std::string witness_risk(const Rows& witnesses) {
     const auto name = [](const ClusterRow* row) { return member_name(*row); };
-    return fmt::format("the state that clients saw, because only {} may have it; do not kill, erase or replace {}",
+    return fmt::format("the only right state, which {} may have; do not kill, erase or replace {}",
                        join(witnesses, " or ", name), witnesses.size() == 1 ? "that member" : "those members");
   }
 
@@ -129,7 +142,7 @@ class ClusterDiagnosis {
           row.conditions.state() == MemberState::needs_operator ? &*row.conditions.begin() : nullptr;
       if (worst == nullptr || worst->condition == condition) continue;
       if (row.error)
-        blockers.push_back(member_name(row) + " does not answer; bring it back first");
+        blockers.push_back(member_name(row) + " does not answer, and the remedy may need it");
       else if (row_of(worst->condition).fails(ready_check))
         blockers.push_back(
             fmt::format("{} cannot take part, because {}; repair that first", member_name(row), worst->detail));
@@ -218,6 +231,8 @@ class ClusterDiagnosis {
         rows.front()->status.data);
 
     Fault fault{"fenced", join(rows, "; ", describe), {}, risk_of(Condition::fenced)};
+    if (const Rows witnesses = possible_witnesses(); !witnesses.empty()) fault.risk = witness_risk(witnesses);
+
     if (std::ranges::any_of(cluster_.rows, executes)) {
       fault.remedies = {find_cause,
                         "fix it: repair the host, or install a new release and run: " + command("upgrade RELEASE"),
@@ -226,7 +241,6 @@ class ClusterDiagnosis {
     } else {
       fault.remedies = {"let one member serve again: " + command("recover unfence"), find_cause};
     }
-    if (const Rows witnesses = possible_witnesses(); !witnesses.empty()) fault.risk = witness_risk(witnesses);
     faults_.push_back(std::move(fault));
   }
 
@@ -271,13 +285,15 @@ class ClusterDiagnosis {
     if (serves() && possible_witnesses().empty()) {
       fault.remedies.front() = "the other members have its state; for a copy of its own, " + fault.remedies.front();
       add_replacement(fault, row, "");
+      fault.remedies.emplace_back("then stop the old node");
       fault.risk = "nothing, while a majority of the members keeps its data";
     } else if (&row != &best && best.conditions.has(Condition::files_gone)) {
       fault.remedies = {
           fmt::format("do not stop the node until the state of {}, which is newer, is saved", member_name(best))};
-    } else {
+    } else if (is_newest_state_in_memory()) {
       fault.remedies.push_back(
-          "if no other member has its files, stop all nodes, and restore the saved FILE in an empty directory: " +
+          "unless a member that is down has a newer log, stop all nodes, and move the remains of the directory "
+          "away, and restore the saved FILE: " +
           next_command("restore FILE", row.status.data));
     }
   }
@@ -395,6 +411,22 @@ bool is_skipped(Disk& disk, const std::string& data, const InvocationId& id) {
   return skips && std::ranges::count(skips->all, id, &Skip::invocation) != 0;
 }
 
+/// Returns the copy of a standalone node's corrupt state, unless a snapshot or a break has superseded it.
+std::string find_unmatched_copy(Disk& disk, const std::string& data, const HardState& state) {
+  constexpr std::string_view suffix = ".bad";
+  if (state.is_member()) return {};
+
+  for (const std::string& name : disk.list(data).value_or(std::vector<std::string>{})) {
+    if (!name.ends_with(suffix)) continue;
+    const auto batch = snapshot_index_of(name.substr(0, name.size() - suffix.size()));
+    if (!batch || *batch <= state.snapshot_index) continue;
+
+    const auto directory = DataDirectory::open(disk, data);
+    if (!directory || directory->last_break().last_batch < *batch) return data + "/" + name;
+  }
+  return {};
+}
+
 Fault corrupt_journal_fault(const JournalInfo& journal, const std::string& data) {
   const auto is_tail = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   std::vector<Finding> serious = journal.findings;
@@ -474,6 +506,12 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
   }
 
   const JournalInfo journal = LOCKSTEP_TRY(inspect_journal(disk, data, InspectDepth::state));
+  if (const std::string copy = find_unmatched_copy(disk, data, journal.hard_state); !copy.empty())
+    faults.push_back(
+        {"diverged",
+         fmt::format("the node's memory was corrupt, and no replay has matched that state, which {} keeps", copy),
+         {"test the host's memory", "list the results that may differ: " + next_command("recover unfence", data)},
+         "with --confirm, the results that clients saw"});
   if (!journal.valid()) faults.push_back(corrupt_journal_fault(journal, data));
   return faults;
 }

@@ -183,7 +183,7 @@ Result<void> dismiss_command(const DismissOptions& options) {
     fmt::print("dismissed the losses up to invocation {}\n", options.invocation);
   } else {
     fmt::print("messages were lost after invocation {}, so `lockstep recover` still lists {}\n", options.invocation,
-               pluralize(remaining, "message"));
+               pluralize(remaining, "lost message"));
   }
   return {};
 }

@@ -41,6 +41,7 @@ def shell_output(command):
 def check_output(command, expected, output):
     """Returns whether the output matches, and prints both versions if it does not. A command that fails matches only
     if the guide shows its exit status."""
+    output = re.sub(r"(?m)^waiting for a member that can serve: .*\n", "", output)  # Only after a slow election.
     if matches(expected, output) and ("[exit " in expected or not re.search(r"(?m)^\[exit -?\d+\]\n\Z", output)):
         return True
     print(f"$ {command}\n--- the guide shows\n{expected}--- the command printed\n{output}")

@@ -169,9 +169,6 @@ def fenced(site):
     with site.host_fault("differs"):
         strike_host(site)
         advice = expect(site, "fenced")
-    if site.role == "leader":
-        # Clients have the leader's results, so the operator must choose the side of the others.
-        site.follow(advice, "recover unfence", "--source", "2", "--confirm")
     site.follow(advice, "recover unfence")
 
 

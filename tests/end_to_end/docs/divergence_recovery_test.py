@@ -294,6 +294,8 @@ def test_all_members_keep_what_the_leader_answered(incident, reads_clock):
     if not reads_clock:
         fails(1, ["choose a state"], *unfence)
         unfence += ["--source", str(incident.first_leader + 1)]
+        fails(1, [shlex.join([*unfence, "--confirm"])], *unfence)  # A replay contradicts the leader.
+        unfence += ["--confirm"]
     assert f"node {incident.first_leader + 1} has the state that clients saw" in run(*unfence)
     assert total(incident.leader()) == told
     incident.repair(ask(incident.leader(), "Drive", reads_clock=reads_clock))

@@ -61,9 +61,28 @@ def expect(report, cause, name, values, fault=None):
     assert lines == [("faults.hpp", n) for n, text in enumerate(source, 1) if f'== "{fault}"' in text], report
 
 
-def query_node_3(cluster, message, index):
-    arguments = "cards.Faults/1", message, json.dumps({"index": index}), "--stale", "--connect", cluster.address(2)
-    return run(cards, "query", *arguments)
+def query_node_3(cluster, program, *request):
+    return run(program, "query", *request, "--stale", "--connect", cluster.address(2))
+
+
+def use_up_the_rebuild(cluster, program, *flip_request):
+    """Gives node 3 its first memory fault, which it repairs by itself. The next one gets it fenced."""
+    run(program, "cluster", "snapshot", cluster.admin(cluster.leader()))
+    cluster.wait_converged()
+    query_node_3(cluster, program, *flip_request)
+    cluster.wait_log("rebuilt the corrupt state from the disk", 2)
+    cluster.wait_healthy()
+
+
+@contextlib.contextmanager
+def flipped_while_paused(cluster, program, *locate_request):
+    """Flips a bit on node 3. Its scrubber cannot end its execution before the requests of the body have committed."""
+    address = int(re.findall(r"\d+", query_node_3(cluster, program, *locate_request))[-1])
+    cluster.pause(2)
+    with open(f"/proc/{cluster.nodes[2].process.pid}/mem", "r+b", 0) as memory:
+        os.pwrite(memory.fileno(), bytes([64]), address)
+    yield
+    cluster.resume(2)
 
 
 @pytest.fixture
@@ -135,24 +154,15 @@ scrubber_finding = "the memory of cards.Faults/1 changed"
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_a_bit_flips(cluster, access, index):
     prepare(cluster)
-    load(cluster.nodes[cluster.leader()], 100)
-    wait_idle_checkpoint(cluster.nodes[cluster.leader()])
-    cluster.wait_converged()
-    query_node_3(cluster, "cards.FlipBit", 9000)  # A member repairs its first fault by itself.
-    cluster.wait_log("rebuilt the corrupt state from the disk", 2)
-    cluster.wait_healthy()
+    use_up_the_rebuild(cluster, cards, "cards.Faults/1", "cards.FlipBit", '{"index": 9000}')
 
     leader = cluster.nodes[cluster.leader()]
     load(leader, 100)  # Get past the next checkpoints now, so that none falls between the bit flip and the access.
     wait_idle_checkpoint(leader)
     cluster.wait_converged()
-    address = int(re.findall(r"\d+", query_node_3(cluster, "cards.Locate", index))[-1])
-    cluster.pause(2)  # Otherwise its scrubber might end its execution before the access.
-    with open(f"/proc/{cluster.nodes[2].process.pid}/mem", "r+b", 0) as memory:
-        os.pwrite(memory.fileno(), bytes([64]), address)
-    if access:
-        send_event(leader, access, 501)
-    cluster.resume(2)
+    with flipped_while_paused(cluster, cards, "cards.Faults/1", "cards.Locate", json.dumps({"index": index})):
+        if access:
+            send_event(leader, access, 501)
     if access != "read":  # The read makes the node diverge, which would end its scrubbing.
         cluster.wait("the scrubber finds it", lambda: cluster.nodes[2].log_text().count(scrubber_finding) == 2)
     load(leader, 2000)
@@ -325,10 +335,11 @@ def test_a_transaction_reads_different_actors(markets):
 
 
 def test_a_transaction_reads_a_flipped_bit(markets):
+    use_up_the_rebuild(markets, market, bob, "market.FlipBit")
     run(market, "cluster", "snapshot", markets.admin(markets.leader()))
     markets.wait_converged()
-    run(market, "query", bob, "market.FlipBit", "--stale", "--connect", markets.address(2))
-    send_fault(markets, "read_values")
+    with flipped_while_paused(markets, market, bob, "market.Locate"):
+        send_fault(markets, "read_values")
     report, _ = explain(markets, bob, f"{bob}.values[1000]", ("0", "64"))
     assert report["cause"] == "memory", report
 
@@ -347,6 +358,7 @@ def replace_in_memory(pid, old, new):
 
 
 def test_a_stored_reply_is_corrupt(markets):
+    use_up_the_rebuild(markets, market, bob, "market.FlipBit")
     url = f"http://{markets.nodes[markets.leader()].addresses['http']}/v1/{ann}/Fault"
     headers = {"Idempotency-Key": "the-key-of-this-request", "Content-Type": "application/json"}
     request = urllib.request.Request(url, b'{"name": "negate", "value": -123456789012}', headers)

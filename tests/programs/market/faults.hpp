@@ -26,7 +26,7 @@ inline std::int64_t salted() {
 struct Faults {
   static constexpr auto name = "market.Faults";
   using Keys = lockstep::StringKeys<>;
-  using Accepts = lockstep::Accepts<Fault, FlipBit>;
+  using Accepts = lockstep::Accepts<Fault, FlipBit, Locate>;
   using Receives = lockstep::Receives<Step, Number>;
   using Sends = lockstep::Sends<Step>;
   using Calls = lockstep::Calls<lockstep::Call<Step, Number>>;
@@ -79,6 +79,10 @@ struct Faults {
   /// Changes the memory of one node without the write barrier, as faulty hardware would.
   void on(const FlipBit&, lockstep::Query& query) const {
     query.reply<Number>(const_cast<std::int64_t&>(values[1000]) ^= 64);
+  }
+  /// Returns the address of that value, so that a test can change it while the node is paused.
+  void on(const Locate&, lockstep::Query& query) const {
+    query.reply<Number>(reinterpret_cast<std::intptr_t>(&values[1000]));
   }
 
   void run(std::string_view fault, std::int64_t value, lockstep::Transaction& tx) {

@@ -338,6 +338,7 @@ TEST_CASE("a break starts before the replies of a killed leader that no peer has
   const UnfencePlan plan = cluster.plan();
   CHECK(plan.needed_break.covers(equal_batch + 1));
   cluster.start(plan);
+  REQUIRE(cluster.wait([&] { return cluster.plan().source.last_break == plan.needed_break; }));
   cluster.bias[leader] = 0;
   cluster.unfence_next();
 }
@@ -425,8 +426,13 @@ TEST_CASE("the cluster stops if two members disagree on the state while the thir
   halt(cluster.members, roles.follower);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.bias[Roles(cluster).leader] = 1;
-  REQUIRE(cluster.wait(
-      [&] { return cluster.is_fenced((roles.follower + 1) % 3) && cluster.is_fenced((roles.follower + 2) % 3); }));
+  const std::uint32_t first = (roles.follower + 1) % 3;
+  const std::uint32_t second = (roles.follower + 2) % 3;
+
+  // A simulated reopening takes no time, and drops the frames in flight, such as the hashes that differ.
+  REQUIRE(cluster.test_clients.run_until(
+      [&] { return cluster.members.wants_reopening(first) && cluster.members.wants_reopening(second); }));
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(first) && cluster.is_fenced(second); }));
   CHECK(cluster.plan().source.reason.contains("no majority of members agreed on the state"));
 }
 

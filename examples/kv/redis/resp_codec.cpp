@@ -476,8 +476,12 @@ std::string RespCodec::rejection_reply(wire::WireError error) {
   // A Redis replica rejects writes with READONLY. Use that error here, because it makes clients look for the leader.
   std::string_view code = error == wire::WireError::not_leader ? "READONLY" : "ERR";
   if (error == wire::WireError::forbidden) code = "NOPERM";
-  return fmt::format("-{} {}\r\n", code,
-                     error == wire::WireError::not_leader ? intake_.not_leader_text() : rejection_text(error));
+
+  // Clients may match the usual text, so the reason for an outage follows it.
+  const std::string_view text = rejection_text(error);
+  if (error == wire::WireError::not_leader && intake_.not_leader_text() != text)
+    return fmt::format("-{} {}: {}\r\n", code, text, intake_.not_leader_text());
+  return fmt::format("-{} {}\r\n", code, text);
 }
 
 detail::CodecFactory resp::serve(const resp::Application& application) {

@@ -386,12 +386,11 @@ class Site {
 };
 
 /// Adds the run's work to `totals`. Returns the first violation, or an empty string.
-std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bool repeats_connection_ids = false) {
+std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
   constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
   constexpr std::uint64_t steps = 8000;
   tally_coverage.clear();
-  Setup setup = setup_of(has, seed);
-  setup.repeats_connection_ids = repeats_connection_ids;
+  const Setup setup = setup_of(has, seed);
   LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup);
   Site sites[] = {{linked, 0, has}, {linked, 1, has}};
   linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
@@ -573,24 +572,13 @@ TEST_CASE("a learner that outlives a loss is replaced") {
   CHECK(linked.violation() == "");
 }
 
-TEST_CASE("an erased member does not send an old reply to a new connection") {
-  if (!http::WebSockets::is_available() || !require_signed_tokens())
-    return report_skip("lockstep was built without wslay or libjose, which this seed uses");
-  constexpr std::uint64_t seed = 116;
-  Totals totals;
-  const Features has(xxh3_64_of(seed, 0) % (1U << greedy_user));
-  CHECK(run_seed(seed, has, totals) == "");
-  // The seed still reaches the scenario if repeated IDs give a client a wrong reply.
-  CHECK(run_seed(seed, has, totals, /*repeats_connection_ids=*/true).contains(invariant::results_are_final));
-}
-
 TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
   if (!http::WebSockets::is_available() || !require_signed_tokens())
     return report_skip("lockstep was built without wslay or libjose, which this seed uses");
-  constexpr std::uint64_t seed = 439;
+  constexpr std::uint64_t seed = 4;
   Totals totals;
   CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
-  CHECK(totals["breaks"] != 0);
+  CHECK(totals["rebuilt_digests"] != 0);
 }
 
 TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {

@@ -53,8 +53,12 @@ class DivergenceIncidents {
       check_flipped_bit();
     }
     linked_.before_step = nullptr;
-    for (const auto& [place, digest] : seen_)
-      if (!may_be_only_rebuilt(digest)) acknowledged_.insert(digest);
+    for (const auto& [place, digest] : seen_) {
+      if (may_be_only_rebuilt(digest))
+        ++totals_["rebuilt_digests"];
+      else
+        acknowledged_.insert(digest);
+    }
     linked_.drain();
   }
 

@@ -422,11 +422,10 @@ struct Setup {
   bool has_transactions = false;
   bool has_websockets = false;  ///< The customers use them.
   std::uint32_t rate_limit = 0;
-  bool repeats_connection_ids = false;  ///< Plants a bug: the IDs depend only on the data directory.
-  bool has_signed_tokens = false;       ///< The nodes accept those of token_issuer().
-  bool has_few_resources = false;       ///< One client can reach each limit of group 0 in a short time.
-  bool has_tight_budget = false;        ///< A poll serves only a few connections, so that they take turns.
-  bool has_raft_thread = false;         ///< Each member runs Raft on a thread without clients.
+  bool has_signed_tokens = false;  ///< The nodes accept those of token_issuer().
+  bool has_few_resources = false;  ///< One client can reach each limit of group 0 in a short time.
+  bool has_tight_budget = false;   ///< A poll serves only a few connections, so that they take turns.
+  bool has_raft_thread = false;    ///< Each member runs Raft on a thread without clients.
   bool has_many_shards = false;
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
@@ -463,7 +462,6 @@ class LinkedGroups {
         if (setup_.has_transactions) config.executors = 1;
         if (setup_.has_websockets) config.http = "127.0.0.1:0";
         config.rate_limit = setup_.rate_limit;
-        if (setup_.repeats_connection_ids) config.route_seed = 0;
         if (group == 0) config.rate_limit_exempt = std::to_string(relay_principal);
         config.genesis.max_rounds = max_rounds;
         set_resources(group, config);

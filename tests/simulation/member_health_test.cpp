@@ -4,6 +4,7 @@
 #include <doctest/doctest.h>
 
 #include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::member_health_test {
@@ -353,6 +354,53 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
   members.start(third);
   idle();
   check_loss_is_detected(std::move(copy));
+}
+
+/// Erases a member that has answered a request. Returns true if its first connection then gets that reply again.
+bool repeats_old_reply(bool repeats_connection_ids) {
+  SimulatedMembers members(application<bank::Branch>(), 0, 1);
+  members.before_starts([&](NodeConfig& config) {
+    config.perimeters = 1;
+    if (repeats_connection_ids) config.route_seed = 0;
+  });
+  members.found(3, 1);
+  REQUIRE(members.wait([&] { return members.leader().has_value(); }));
+  const std::uint32_t erased = *members.leader();
+
+  const auto gets_reply = [&](const std::string& request) {
+    FakeNetwork& network = members.at(erased).network();
+    const io::ConnectionId connection = network.connect();
+    network.client_sends(connection, request.empty() ? hello_frame({}) : hello_frame());
+    members.wait([] { return false; }, request.empty() ? 0 : election_ns);  // The session opens.
+    if (!request.empty()) network.client_sends(connection, request);
+
+    const auto is_reply = [](const ReadFrame& each) { return each.header.kind == wire::FrameKind::reply; };
+    const auto has_reply = [&] {
+      const std::string input = network.client_reads(connection);
+      return !input.empty() && std::ranges::any_of(frames_of(input), is_reply);
+    };
+    return members.wait(has_reply, 20 * election_ns);
+  };
+  MessageBuilder builder(1024);
+  const std::span<const std::byte> deposit = builder.encode<bank::Deposit>(0U, 1);
+  REQUIRE(gets_reply(frame({.kind = wire::FrameKind::request,
+                            .request = 1,
+                            .message_type = message_id<bank::Deposit>,
+                            .actor_type = name_id(bank::Branch::name)},
+                           {reinterpret_cast<const char*>(deposit.data()), deposit.size()})));
+
+  REQUIRE(members.wait([&] { return members.all_caught_up(); }));
+  members.kill(erased);
+  members.replace_disk(erased, MemoryDisk());
+  members.start(erased);
+  const bool is_repeated = gets_reply("");
+  REQUIRE(members.wait([&] { return members.all_caught_up(); }));
+  return is_repeated;
+}
+
+TEST_CASE("an erased member does not send an old reply to a new connection") {
+  CHECK_FALSE(repeats_old_reply(/*repeats_connection_ids=*/false));
+  CHECK(repeats_old_reply(/*repeats_connection_ids=*/true));  // With that bug, the scenario gives a wrong reply.
 }
 
 TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do not elect each other") {

@@ -212,7 +212,7 @@ def cluster_page(verb, outcome, **fields):
 
 
 def test_dismiss_says_whether_newer_losses_remain():
-    for remaining, phrase in (0, "dismissed the losses up to invocation 8.5.1"), (2, "still lists 2 messages"):
+    for remaining, phrase in (0, "dismissed the losses up to invocation 8.5.1"), (2, "still lists 2 lost messages"):
         with scripted_admin(cluster_page("dismiss", "done", remaining=remaining)) as (leader, _):
             dismiss = lockstep, "recover", "dismiss", "8.5.1", "--admin", leader
             assert phrase in run(*dismiss)

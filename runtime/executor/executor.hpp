@@ -141,7 +141,8 @@ class Executor {
     await_peers,
     report_deferred,
     send_empty_reply,
-    checkpoint
+    checkpoint,
+    await_exposure  ///< A compaction has met corrupt memory. See Compactor::must_hold_batch().
   };
 
   struct SelectedRecord {

@@ -45,7 +45,7 @@ void HealthMonitor::sample() {
 
   const bool can_write = !log_.lacks_space() && !log_.directory().are_files_gone();
   disk_.update(now_ms, durable < pool.sealed() && can_write, durable);
-  // Corrupt memory can halt an executor in the middle of a batch.
+  // Corrupt memory can hold an executor in the middle of a batch.
   const bool can_execute = !state_.execution().corruption().is_raised();
   batches_.update(now_ms, executed < pool.committed().read() && can_execute, executed + activity.messages);
   handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
@@ -270,6 +270,7 @@ void HealthMonitor::add_host_symptoms(Symptoms& symptoms) const {
   const bool has_other_cause = symptoms.has(disk_full) || symptoms.has(corrupt_memory);
   if (state_.snapshots() != nullptr && !state_.snapshots()->reply().failure.empty() && !has_other_cause)
     symptoms.add(snapshot_failed, "the last snapshot has failed");
+  if (state_.has_copy_failed()) symptoms.add(snapshot_failed, "the node cannot save a copy of its corrupt state");
 }
 
 void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {

@@ -83,6 +83,8 @@ class Node {
   [[nodiscard]] virtual bool needs_full_scan() const { return true; }
   /// Call instead of stop() once wants_reopening() is true. May leave the clients' sockets for the next Node.
   [[nodiscard]] virtual Result<void> stop_for_reopening(std::vector<ClientSockets>& /*kept*/) { return stop(); }
+  /// Saves a corrupt state of which no other node has a copy. Call after stop(), and do not reopen until it succeeds.
+  [[nodiscard]] virtual Result<void> keep_only_copy() { return {}; }
   /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
   [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
 

@@ -186,6 +186,9 @@ class ServingNode final : public Node {
   bool wants_reopening() const override {
     return (log_->replicator().wants_reopening() || state_->has_unfence_order()) && !log_->directory().check();
   }
+  Result<void> keep_only_copy() override {
+    return log_->replicator().has_only_copy() ? state_->keep_corrupt_copy() : Result<void>();
+  }
   MemoryFaults memory_faults() const override { return state_->next_memory_faults(); }
   bool needs_full_scan() const override { return log_->replicator().is_journal_corrupt(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
@@ -222,7 +225,6 @@ class ServingNode final : public Node {
   Result<void> keep_objects();
   bool must_save_state() const;
   void save_raft_entries();
-  void keep_corrupt_copy();
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -584,13 +586,12 @@ Result<void> ServingNode::stop() {
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !is_switching_) save_final_state(durable_index);
   bundles_.reset();
-  if (log_->replicator().has_only_copy()) keep_corrupt_copy();
+  if (const Result<void> kept = keep_only_copy(); !kept)
+    log(LogLevel::error, "node",
+        "cannot keep a copy of the corrupt state: {}; remove that cause, and the node then rebuilds its state; a restart "
+        "discards the corrupt state",
+        kept.error().message);
   return recorded;
-}
-
-void ServingNode::keep_corrupt_copy() {
-  if (const auto kept = state_->keep_corrupt_copy(); !kept)
-    log(LogLevel::warning, "node", "cannot keep a copy of the corrupt state: {}", kept.error().message);
 }
 
 /// The snapshot comes first, because the save() of a hosted object may crash.

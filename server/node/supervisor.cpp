@@ -350,6 +350,7 @@ class NodeSupervisor {
   [[nodiscard]] Result<void> switch_release();
   [[nodiscard]] Result<void> exec(const ReleaseExecutable& executable, const ProcessHandover& handover);
   void keep_addresses();
+  bool await_copy_of_state();
   void reload();
 
   const Application& application_;
@@ -419,6 +420,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     config_.admin_listener = admin_listener.get();
     ProcessHandover kept;
     LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
+    if (!await_copy_of_state()) break;
     config_.hash_secret = node_->hash_secret();
     config_.memory_faults = node_->memory_faults();
     const std::uint64_t scan_bytes = config_.old_segment_scan_bytes;
@@ -431,6 +433,14 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   CrashRestart::disable();
   service_.notifier().stopping();
   return {};
+}
+
+/// Returns false if a signal has asked the process to stop.
+bool NodeSupervisor::await_copy_of_state() {
+  constexpr int retry_interval_ms = 1000;
+  while (!node_->keep_only_copy())
+    if (signals_.wait(retry_interval_ms)) return false;
+  return true;
 }
 
 void NodeSupervisor::reload() {

@@ -734,14 +734,23 @@ bool StateMachine::has_room_for_copy() {
 
 Result<void> StateMachine::keep_corrupt_copy() {
   constexpr std::string_view suffix = ".bad";
-  if (execution_->pool().committed().read() == replayed_.end.index) return {};
+  if (is_copy_kept_ || execution_->pool().committed().read() == replayed_.end.index) return {};
+
+  // A compaction may hold its batch. That batch's hashes are wrong, so they must not reach the hash log.
+  checkpoints_->defer_writes(true);
+  execution_->corruption().expose();
+  finish_committed_batches();
 
   for (const ActorType& type : env_.application.actors()) execution_->rehash(type.id);
   const std::optional<Checkpoint> hashes = final_state(UINT64_MAX);
   if (!hashes) return fail(ErrorCode::incomplete, "the executors have stopped within a batch");
 
   const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
-  LOCKSTEP_TRY(save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, suffix));
+  const auto saved =
+      save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, suffix);
+  has_copy_failed_.store(!saved, std::memory_order_relaxed);
+  LOCKSTEP_TRY(saved);
+  is_copy_kept_ = true;
 
   const std::string path = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), suffix);
   if (hash_log_->last_index() == hashes->batch)

@@ -86,8 +86,10 @@ class StateMachine {
   /// executors must be idle.
   [[nodiscard]] Result<std::uint64_t> save_to(const std::string& directory);
   /// Writes a corrupt state to a file that no start uses, until a replay has reproduced its hashes. Call after
-  /// record_final_hashes().
+  /// record_final_hashes(). Does nothing once it has succeeded.
   [[nodiscard]] Result<void> keep_corrupt_copy();
+  /// Returns true if the last keep_corrupt_copy() could not write its file. Thread-safe.
+  [[nodiscard]] bool has_copy_failed() const { return has_copy_failed_.load(std::memory_order_relaxed); }
   /// Returns false if keep_corrupt_copy() would lack disk space. Thread-safe.
   [[nodiscard]] bool has_room_for_copy();
   /// Removes the unlisted snapshots that the startup replay has passed, unless the node depends on them.
@@ -202,7 +204,9 @@ class StateMachine {
   bool uses_later_snapshot_ = false;
   bool has_served_other_results_ = true;  // Unless the replay that set fence_ has ruled that out.
   MemoryFaults memory_faults_ = config_.memory_faults;
-  std::string kept_copy_;
+  std::string kept_copy_;  // Empty if no replay can check the copy.
+  bool is_copy_kept_ = false;
+  std::atomic<bool> has_copy_failed_ = false;  // Relaxed: it publishes no data.
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

@@ -22,6 +22,8 @@ constexpr std::uint64_t idle_account = 103;
 /// A branch that reveals where a balance is in memory, and can bypass the write barrier.
 struct ExposedBranch {
   static inline const std::int64_t* last_read = nullptr;
+  static inline const std::int64_t* last_ballast = nullptr;
+  static inline std::int64_t compacts_from = INT64_MAX;  ///< The idle balance from which deposits ask for a compaction.
   static inline std::int64_t untracked_from = INT64_MAX;  ///< The idle balance from which deposits make such a write.
 
   static constexpr auto name = bank::Branch::name;
@@ -34,11 +36,13 @@ struct ExposedBranch {
     if (ballast.empty()) ballast.resize(4096);
     if (m.account() == idle_account && accounts.get(idle_account, 0) >= untracked_from)
       ++const_cast<std::int64_t&>(std::as_const(ballast)[2048]);
+    if (m.account() == idle_account && accounts.get(idle_account, 0) >= compacts_from) cx.compact();
 
     cx.reply<bank::Balance>(m.account(), accounts[m.account()] += m.amount());
   }
   void on(const bank::GetBalance& m, lockstep::Query& q) const {
     last_read = accounts.get_if(m.account());
+    last_ballast = ballast.empty() ? nullptr : &ballast[2048];
     q.reply<bank::Balance>(m.account(), accounts.get(m.account(), 0));
   }
 };
@@ -56,7 +60,7 @@ struct Cluster {
     REQUIRE(clients.await_replies(600));  // A checkpoint gives its pages their checksums.
     victim = role == Victim::follower ? (*members.leader() + 1) % 3 : *members.leader();
   }
-  ~Cluster() { ExposedBranch::untracked_from = INT64_MAX; }
+  ~Cluster() { ExposedBranch::untracked_from = ExposedBranch::compacts_from = INT64_MAX; }
 
   void use_idle_account() {
     const auto network = [&]() -> FakeNetwork& { return members.at(*members.leader()).network(idle_account); };
@@ -68,6 +72,15 @@ struct Cluster {
   void flip_bit() {
     REQUIRE(balance_at(members, victim, idle_account) == idle_balance());
     *const_cast<std::int64_t*>(ExposedBranch::last_read) ^= 1 << 20;
+  }
+  /// Flips a bit, and sends a request whose compaction meets that bit before the scrubber does.
+  void compact_flipped_bit() {
+    REQUIRE(balance_at(members, victim, idle_account) == idle_balance());
+    *const_cast<std::int64_t*>(ExposedBranch::last_ballast) ^= 1 << 20;
+    ExposedBranch::compacts_from = idle_balance();
+
+    FakeNetwork& network = members.at(*members.leader()).network(idle_account);
+    REQUIRE(members.wait([&] { return idle_client.act(network), health(victim).has(Condition::corrupt_memory); }));
   }
   [[nodiscard]] std::int64_t idle_balance() const { return static_cast<std::int64_t>(idle_client.replied()); }
 
@@ -140,6 +153,28 @@ TEST_CASE("a member whose host corrupts its memory again stays fenced, and the o
     CHECK(cluster.health(cluster.victim).has(Condition::fenced));
     CHECK(balance_at(cluster.members, *cluster.members.leader(), idle_account) == cluster.idle_balance());
   }
+}
+
+TEST_CASE("a second fault fences a member also if a compaction finds it") {
+  Cluster cluster(Victim::follower);
+  cluster.members.oracle().disable_state_checks();
+  cluster.flip_bit();
+  REQUIRE(cluster.await(Condition::memory_fault));
+  cluster.check_healed();
+
+  cluster.compact_flipped_bit();
+  REQUIRE_MESSAGE(cluster.await(Condition::fenced), cluster.members.describe());
+  CHECK(cluster.clients.await_replies(300));
+}
+
+TEST_CASE("a standalone node keeps a corrupt state that a compaction has found, because no hash can check it") {
+  Cluster cluster(Victim::standalone);
+  cluster.compact_flipped_bit();
+  REQUIRE_MESSAGE(cluster.await(Condition::memory_fault), cluster.members.describe());
+
+  const auto is_copy = [](const std::string& name) { return name.ends_with(".snp.bad"); };
+  CHECK(std::ranges::count_if(must(cluster.members.at(0).disk().list("/node")), is_copy) == 1);
+  CHECK(cluster.clients.await_replies(300));
 }
 
 TEST_CASE("a fault that recurs on most members, as from a query that writes, fences none of them") {

@@ -222,6 +222,10 @@ Result<CompactionReceipt> Compactor::compact(const Actor& actor, const Candidate
   return CompactionReceipt{.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
 }
 
+bool Compactor::must_hold_batch() const {
+  return has_raised_alarm_ && !alarm_->is_exposed();
+}
+
 /// Logs ever fewer failures, because an actor can fail in every batch.
 void Compactor::report_failure(const Actor& actor, const Error& error) {
   if (error.code == ErrorCode::corrupt && alarm_ != nullptr && alarm_->raise(actor.type->id)) has_raised_alarm_ = true;

@@ -63,8 +63,9 @@ class Compactor {
 
   /// Sets the alarm to raise if a due actor is corrupt. It must outlive the compactor.
   void report_corruption_to(CorruptionAlarm& alarm) { alarm_ = &alarm; }
-  /// If true, the batch must not finish: its hashes would lack a compaction that the peers and a replay make.
-  [[nodiscard]] bool has_raised_alarm() const { return has_raised_alarm_; }
+  /// Returns true if corruption has prevented a compaction that the peers and a replay make. The batch's hashes would
+  /// differ from theirs, so it must not finish until the alarm is exposed.
+  [[nodiscard]] bool must_hold_batch() const;
 
   /// Returns the result of a record, if it is one of the last 256 that this executor has run.
   [[nodiscard]] std::optional<CompactionReceipt> find_receipt(std::uint64_t attempt) const;

@@ -105,6 +105,26 @@ def test_a_standalone_node_rebuilds_corrupt_memory_instead_of_compacting_it():
     run(cards, "verify", "--replay", "--data", "data")
 
 
+def test_a_standalone_node_keeps_its_corrupt_state_until_it_can_save_it():
+    actor = "cards.Faults/1"
+    with serve(cards, "data") as node:
+        send_request(node, actor, "cards.Fault", {"name": "fill"})
+        blockers = [Path(f"data/snap-{batch:016x}.snp.bad") for batch in range(1, 100)]
+        for blocker in blockers:
+            blocker.mkdir()
+        run(*node.client_command("query", actor, "cards.FlipBit", '{"index": 1001}'))
+        with Process(lockstep, "cluster", "compact", actor, "--admin", node.addresses["admin"]):
+            node.wait_log("cannot keep a copy of the corrupt state")
+        assert node.status()["reason"] == "snapshot_failed"
+        assert "rebuilt the corrupt state" not in node.log_text()
+
+        for blocker in blockers:
+            blocker.rmdir()
+        node.wait_log("rebuilt the corrupt state from the disk")
+        node.wait("the node is ready", lambda: node.try_status().get("ready"))
+        node.stop()
+
+
 def test_a_request_is_rejected_if_the_copy_does_not_fit_in_memory():
     with serve(kv, "data", *with_resp) as node:
         redis, pid = Redis(node.port("resp")), node.process.pid

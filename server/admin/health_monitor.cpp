@@ -245,7 +245,8 @@ void HealthMonitor::add_member_symptoms(Symptoms& symptoms) const {
     symptoms.add(disconnected, fmt::format("the member has no connection to node {}", member.disconnected_peer));
   if (member.is_learner) symptoms.add(learner, "the member is a learner, so it does not vote");
   if (log_.replicator().is_journal_corrupt())
-    symptoms.add(env_.is_member() ? repairing : corrupt_journal, "an old journal segment is corrupt");
+    symptoms.add(log_.replicator().wants_reopening() ? repairing : corrupt_journal,
+                 "an old journal segment is corrupt or unreadable");
 
   if (const ClockStatus clock = log_.clock().status(); clock.alarm)
     symptoms.add(wrong_clock, fmt::format("the clock is {} s {} cluster time", std::abs(clock.ahead_ns) / 1'000'000'000,

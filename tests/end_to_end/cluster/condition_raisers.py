@@ -251,19 +251,26 @@ def lost_writes(site):
     site.restart_subject()
 
 
-@raiser("standalone")
+@raiser()
 def corrupt_journal(site):
+    """A member's repair waits, because the other voters are down."""
     site.open()
     site.send_ballast(mib=20).finish()
-    site.stop(0)
-    site.settings["snapshots.journal_bytes"] = 0
-    segment = min(Path(site.data(0)).glob("seg-*.jnl"))
+    site.wait_executed()
+    site.stop(site.subject)
+    kill_all(site, site.other_voters())
+    site.overrides[site.subject]["snapshots.journal_bytes"] = 0
+    segment = min(Path(site.data(site.subject)).glob("seg-*.jnl"))
     flip_bit(segment, 2_000_000)
-    site.start(0)
-    advice = expect(site, "corrupt_journal")
+    site.start(site.subject)
+    advice = expect(site, "corrupt_journal", besides=["no_leader"])
 
     verified = capture(*site.printed_command(advice, "verify --files"))
     assert segment.name in verified.stdout + verified.stderr, verified
+    if site.role != "standalone":
+        told(advice, "once another member leads")
+        return site.start(*site.other_voters())
+
     told(advice, "let the node prune it")
     site.wait("the segment is pruned", lambda: take_snapshot(site, 0) or not segment.exists())
 

@@ -353,6 +353,11 @@ TEST_CASE("`recover` names what blocks a repair") {
   CHECK(faults_with(healthy, halted, true).at(1).blockers ==
         std::vector<std::string>{"node 3 does not answer, and the remedy may need it"});
   CHECK(faults_with(conditions({Condition::disk_full}), halted, false).at(0).blockers.at(0).starts_with("node 1"));
+
+  // A more serious condition does not hide the obstacle, even on the same member.
+  for (const json& both : {conditions({Condition::halted, Condition::disk_full}),
+                           conditions({Condition::halted, Condition::memory_full, Condition::stalled})})
+    CHECK(faults_with(healthy, both, false).at(0).blockers.at(0).starts_with("node 2 cannot take part"));
 }
 
 TEST_CASE("members whose files are gone do not count toward the quorum, and none of them is the survivor") {
@@ -377,6 +382,24 @@ TEST_CASE("members whose files are gone do not count toward the quorum, and none
 
   rows[0] = unreachable_row("127.0.0.1:9003");
   for (const Fault& fault : diagnose(make_cluster_report(rows, {}), {})) CHECK_FALSE(fault.risk.starts_with("nothing"));
+}
+
+TEST_CASE("`recover` keeps the newest state if one member's files are gone and another is down") {
+  json erased = page_of({.node = 1, .leader = 0});
+  erased.update(conditions({Condition::files_gone}));
+  erased["cluster"]["last_term"] = 3;
+  json deposed = page_of({.node = 3, .leader = 0, .last = 500});
+  deposed["cluster"].update({{"last_term", 2}, {"committed_batch", 10}, {"applied_batch", 10}});
+
+  const std::vector<Fault> faults = diagnose(
+      make_cluster_report(
+          {must(read_cluster_row("127.0.0.1:9001", erased.dump())), unreachable_row("127.0.0.1:9002"),
+           must(read_cluster_row("127.0.0.1:9003", deposed.dump())), row_of({.node = 4, .leader = 0, .last = 10})},
+          {}),
+      {});
+  REQUIRE(kinds_of(faults) == "unreachable files_gone");
+  CHECK(faults[0].risk.starts_with("acknowledged writes"));
+  CHECK(faults[1].remedies.at(1).contains("restore FILE"));
 }
 
 TEST_CASE("a silent member may have the only right state while another is fenced") {

@@ -104,8 +104,10 @@ class ClusterDiagnosis {
     const ClusterRow* const best = most_advanced_member();
     if (best == nullptr || has_files(*best)) return false;
 
+    // The long log of a former leader may end with batches that were never committed.
     const auto has_stored_it = [&](const ClusterRow& row) {
-      return has_files(row) && row.last_batch >= best->applied_batch;
+      const bool is_current = row.status.cluster.last_term >= best->status.cluster.last_term;
+      return has_files(row) && (is_current ? row.last_batch : row.committed_batch) >= best->applied_batch;
     };
     return std::ranges::none_of(cluster_.rows, has_stored_it);
   }
@@ -138,14 +140,18 @@ class ClusterDiagnosis {
     std::vector<std::string> blockers;
     if (lacks_leader) blockers.emplace_back("the remedy needs a leader, and no member serves");
     for (const ClusterRow& row : cluster_.rows) {
-      const Symptom* const worst =
-          row.conditions.state() == MemberState::needs_operator ? &*row.conditions.begin() : nullptr;
-      if (worst == nullptr || worst->condition == condition) continue;
-      if (row.error)
+      if (row.error) {
         blockers.push_back(member_name(row) + " does not answer, and the remedy may need it");
-      else if (row_of(worst->condition).fails(ready_check))
+        continue;
+      }
+
+      const auto is_obstacle = [&](const Symptom& symptom) {
+        const ConditionRow& other = row_of(symptom.condition);
+        return other.condition != condition && other.state == MemberState::needs_operator && other.fails(ready_check);
+      };
+      if (const auto obstacle = std::ranges::find_if(row.conditions, is_obstacle); obstacle != row.conditions.end())
         blockers.push_back(
-            fmt::format("{} cannot take part, because {}; repair that first", member_name(row), worst->detail));
+            fmt::format("{} cannot take part, because {}; repair that first", member_name(row), obstacle->detail));
     }
     return blockers;
   }
@@ -275,6 +281,8 @@ class ClusterDiagnosis {
       fault.risk = "unknown, because no member has answered";
     } else if (std::ranges::none_of(cluster_.rows, has_files)) {
       fault.risk = "the history, because no member that has answered still has its files; do not erase this one";
+    } else if (lacks_quorum(/*has_other_cause=*/false)) {
+      fault.risk = "acknowledged writes, because no majority answers with its data; do not erase this member";
     } else if (row.node != 0 && cluster_.leader != 0 && possible_witnesses().empty()) {
       add_replacement(fault, row, "if its data is lost, ");
     }

@@ -75,9 +75,7 @@ groups:
           summary: "State on {{ $labels.instance }} has changed without a tracked write"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepLinkDiverged
-        expr: >-
-          lockstep_link_diverged == 1
-          or on (job, instance) lockstep_condition{name="stopped_link"} == 1
+        expr: lockstep_link_diverged == 1
         labels: {severity: critical}
         annotations:
           summary: "The link from {{ $labels.from }} to {{ $labels.to }} has stopped"
@@ -97,7 +95,7 @@ groups:
           summary: "{{ $labels.instance }} cannot serve clients"
           runbook_url: docs/guides/operations.md#recover
       - alert: LockstepNeedsOperator
-        expr: lockstep_condition{name=~"hash_log_failed|suspended_query|replay_differs"} == 1
+        expr: lockstep_condition{name=~"hash_log_failed|suspended_query|stopped_link|replay_differs|save_failed"} == 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the condition {{ $labels.name }}"
@@ -242,9 +240,7 @@ groups:
           summary: "{{ $labels.instance }} cannot write a log file"
           runbook_url: docs/guides/operations.md#capacity
       - alert: LockstepHostedSaveFailed
-        expr: >-
-          increase(lockstep_hosted_failed_saves_total[1h]) > 0
-          or on (job, instance) lockstep_condition{name="save_failed"} == 1
+        expr: increase(lockstep_hosted_failed_saves_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A hosted object of {{ $labels.type }} cannot be saved"

@@ -33,6 +33,7 @@ struct RecoverReport {
   std::vector<Fault> faults;
   std::vector<std::string> notes = {};
   bool is_settled = true;  ///< The cluster serves, or nothing is known against the directory.
+  bool has_alert = false;  ///< A member has a condition that raises an alert.
 };
 
 Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
@@ -44,6 +45,8 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
   RecoverReport found{.faults = diagnose(cluster, options.admins),
                       .notes = remark_on(cluster, options.admins),
                       .is_settled = cluster.verdict == ExitCode::success};
+  for (const ClusterRow& row : cluster.rows)
+    for (const Symptom& symptom : row.conditions) found.has_alert |= !row_of(symptom.condition).alert.empty();
 
   const auto is_member = [](const ClusterRow& row) { return !row.error && !row.status.cluster.peers.empty(); };
   if (cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
@@ -77,7 +80,8 @@ void print_recover_text(const RecoverReport& found) {
     fmt::print("at risk  {}\n\n", fault.risk);
   }
   for (const std::string& note : found.notes) fmt::print("note     {}\n", escape_controls(note));
-  if (found.faults.empty() && found.is_settled) fmt::print("OK: nothing needs an operator\n");
+  if (found.faults.empty() && found.is_settled)
+    fmt::print("OK: {}\n", found.has_alert ? "the cluster serves, but see the notes" : "nothing needs an operator");
 }
 
 void print_recover_json(const RecoverReport& found) {

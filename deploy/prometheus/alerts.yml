@@ -301,7 +301,7 @@ groups:
           or on (job, instance) lockstep_condition{name="stale_credentials"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot load its credentials, so revocations have no effect"
+          summary: "{{ $labels.instance }} has an expired certificate, or cannot load its credentials"
           runbook_url: docs/guides/operations.md#credentials-and-links
       - alert: LockstepArenaHalfFull
         expr: lockstep_arena_fullest_ratio >= 0.5

@@ -256,7 +256,8 @@ void HealthMonitor::add_member_symptoms(Symptoms& symptoms) const {
 void HealthMonitor::add_host_symptoms(Symptoms& symptoms) const {
   using enum Condition;
   if (state_.memory().is_full()) symptoms.add(memory_full, "the memory is full, so the cluster rejects requests");
-  if (are_credentials_stale_()) symptoms.add(stale_credentials, "a credential or a certificate cannot be loaded");
+  if (are_credentials_stale_())
+    symptoms.add(stale_credentials, "a credential or a certificate has expired, or cannot be loaded");
   if (const std::uint32_t faults = state_.memory_faults().host_faults; faults != 0)
     symptoms.add(memory_fault, fmt::format("the state was corrupt in memory {}, but not in its replay",
                                            faults == 1 ? "once" : fmt::format("{} times", faults)));

@@ -369,9 +369,14 @@ std::vector<Result<void>> ServingNode::reload() {
 }
 
 bool ServingNode::are_credentials_stale() const {
-  const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
-  const bool has_expired = expiry_s != 0 && expiry_s < env_.clock.real_ns() / 1'000'000'000;
-  return has_expired || has_reload_failed_.load(std::memory_order_relaxed) || access_->is_stale();
+  const std::int64_t now_s = env_.clock.real_ns() / 1'000'000'000;
+  const auto has_expired = [&](std::int64_t expiry_s) { return expiry_s != 0 && expiry_s < now_s; };
+  const std::int64_t expiries_s[] = {admin_expiry_s_.load(std::memory_order_relaxed),
+                                     member_.certificate_expiry_s().value_or(0),
+                                     access_->tls() ? access_->tls()->expiry_s() : 0};
+
+  return std::ranges::any_of(expiries_s, has_expired) || has_reload_failed_.load(std::memory_order_relaxed) ||
+         access_->is_stale();
 }
 
 void ServingNode::wake_threads() {
@@ -588,7 +593,8 @@ Result<void> ServingNode::stop() {
   bundles_.reset();
   if (const Result<void> kept = keep_only_copy(); !kept)
     log(LogLevel::error, "node",
-        "cannot keep a copy of the corrupt state: {}; remove that cause, and the node then rebuilds its state; a restart "
+        "cannot keep a copy of the corrupt state: {}; remove that cause, and the node then rebuilds its state; a "
+        "restart "
         "discards the corrupt state",
         kept.error().message);
   return recorded;

@@ -4,9 +4,11 @@ cluster key must be rejected, and the logs must give the reason."""
 
 from pathlib import Path
 
+import pytest
+
 from node import ExactlyOnceClient, capture, run
 from programs import bank, bank_client
-from support import new_key, reload, write_certificate
+from support import new_key, reload, set_clock, write_certificate
 
 
 class Authority:
@@ -74,3 +76,26 @@ def test_renewal_and_rejected_peers(work, new_cluster):
     cluster.restart(0, authority.issue(f"{work}/last", days=100))
     cluster.wait_converged()
     cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("port", ["cluster", "clients"])
+def test_a_certificate_that_expires_is_a_condition(work, new_cluster, port):
+    cluster = new_cluster(bank, start=False)
+    authority = Authority(work)
+    for i in range(3):
+        cluster.overrides[i] = authority.issue(f"{work}/member{i + 1}", days=1 if port == "cluster" else 100)
+        cluster.env[i] = set_clock(work, "+0")
+    if port == "clients":
+        authority.issue(f"{work}/clients", days=1)
+        cluster.overrides[0] |= {"clients.certificate": "clients.pem", "clients.certificate_key": "clients.key"}
+    cluster.start(0, 1, 2)
+
+    def is_stale():
+        return "stale_credentials" in [each["name"] for each in cluster.nodes[0].status()["conditions"]]
+
+    assert not is_stale()
+    set_clock(work, "+2d")
+    cluster.wait("the expiry is reported", is_stale)
+
+    authority.issue(f"{work}/{'member1' if port == 'cluster' else 'clients'}", days=100)
+    cluster.wait("the renewal ends the condition", lambda: not is_stale())

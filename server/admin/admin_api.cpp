@@ -465,35 +465,35 @@ std::string status_page(const NodeView& node, bool has_token) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
   const Symptoms symptoms = node.health.symptoms();
-  NodeStatus status{.data = config.data,
-                    .replica = node.state.identity().node_id(),
-                    .incarnation = node.state.identity().incarnation,
-                    .release = node.state.genesis().release,
-                    .durability = std::string(durability_name(config.durability)),
-                    .io = std::string(node.env.reactor().backend()),
-                    .sqpoll_cpu = config.sqpoll_cpu,
-                    .registered_buffers = node.log.has_registered_buffers(),
-                    .perimeters = config.perimeters,
-                    .executors = node.env.layout.executors(),
-                    .threads = node.env.layout.is_shared() ? "shared" : "dedicated",
-                    .listen = node.endpoints[ClientPort::native].text(),
-                    .ipc = config.ipc,
-                    .http = node.endpoints[ClientPort::http].port == 0 ? "" : node.endpoints[ClientPort::http].text(),
-                    .resp = node.endpoints[ClientPort::resp].port == 0 ? "" : node.endpoints[ClientPort::resp].text(),
-                    .batch_sealed = node.log.sealed_index(),
-                    .batch_executed = node.executed_batch(),
-                    .conditions = symptoms,
-                    .rescue_directory = symptoms.has(Condition::files_gone)
-                                            ? std::optional(rescue_directory_of(config.data))
-                                            : std::nullopt,
-                    .stalled = node.health.is_stalled(),
-                    .failed = symptoms.has(Condition::failed),
-                    .disk_full = node.log.lacks_space(),
-                    .memory_full = node.state.memory().is_full(),
-                    .journal_corrupt = node.log.replicator().is_journal_corrupt(),
-                    .clock = {clock.alarm, clock.ahead_ns / 1'000'000},
-                    .cluster = cluster_status(node),
-                    .upgrade = upgrade_status(node.upgrades, node.state)};
+  NodeStatus status{
+      .data = config.data,
+      .replica = node.state.identity().node_id(),
+      .incarnation = node.state.identity().incarnation,
+      .release = node.state.genesis().release,
+      .durability = std::string(durability_name(config.durability)),
+      .io = std::string(node.env.reactor().backend()),
+      .sqpoll_cpu = config.sqpoll_cpu,
+      .registered_buffers = node.log.has_registered_buffers(),
+      .perimeters = config.perimeters,
+      .executors = node.env.layout.executors(),
+      .threads = node.env.layout.is_shared() ? "shared" : "dedicated",
+      .listen = node.endpoints[ClientPort::native].text(),
+      .ipc = config.ipc,
+      .http = node.endpoints[ClientPort::http].port == 0 ? "" : node.endpoints[ClientPort::http].text(),
+      .resp = node.endpoints[ClientPort::resp].port == 0 ? "" : node.endpoints[ClientPort::resp].text(),
+      .batch_sealed = node.log.sealed_index(),
+      .batch_executed = node.executed_batch(),
+      .conditions = symptoms,
+      .rescue_directory =
+          symptoms.has(Condition::files_gone) ? std::optional(rescue_directory_of(config.data)) : std::nullopt,
+      .stalled = node.health.is_stalled(),
+      .failed = symptoms.has(Condition::failed),
+      .disk_full = node.log.lacks_space(),
+      .memory_full = node.state.memory().is_full(),
+      .journal_corrupt = node.log.replicator().is_journal_corrupt(),
+      .clock = {clock.alarm, clock.is_measured ? std::optional(clock.ahead_ns / 1'000'000) : std::nullopt},
+      .cluster = cluster_status(node),
+      .upgrade = upgrade_status(node.upgrades, node.state)};
   if (status.failed) status.failure = node.log.failure().message;
   if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
   if (const HistoryBreak last = node.state.execution().snapshots()->last_break(); last.exists())

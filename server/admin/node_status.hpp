@@ -77,7 +77,7 @@ struct NodeStatus {
   };
   struct Clock {
     bool alarm = false;
-    std::int64_t offset_ms = 0;  ///< How far the node's clock is ahead of cluster time.
+    std::optional<std::int64_t> offset_ms = {};  ///< How far the node's clock is ahead of cluster time, once known.
   };
   /// The latest online upgrade.
   struct Upgrade {

@@ -309,7 +309,7 @@ class ClusterDiagnosis {
   void refine_wrong_clock(Fault& fault, const ClusterRow& row) const {
     if (!row.status.clock.alarm) return;  // Only its peers have seen it.
 
-    const std::int64_t offset_s = row.status.clock.offset_ms / 1000;
+    const std::int64_t offset_s = row.status.clock.offset_ms.value_or(0) / 1000;
     fault.description = fmt::format("the clock of {} is {} s {} cluster time", member_name(row), std::abs(offset_s),
                                     offset_s < 0 ? "behind" : "ahead of");
     if (offset_s <= 0 || row.node != cluster_.leader) return;

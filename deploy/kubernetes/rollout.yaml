@@ -54,6 +54,7 @@ data:
       | if $cluster.leader > 0 and $set.spec.replicas - length >= $cluster.voters then . else [] end) as $learners
     | def learner: .metadata.name as $name | $learners[] | select("bank-\(.node)" == $name);
       def is_learner: any(learner; true);
+      def has_status: .metadata.name as $name | any($cluster.members[]?; "bank-\(.node)" == $name and .error == null);
       # A learner's pod is never ready, so its own status must show that it runs.
       def is_up: if is_learner then is_staying and is_running and any(learner; .error == null and .state != "catching_up")
         else is_ready end;
@@ -65,13 +66,17 @@ data:
     | [.items[] | select(is_old and is_staying)] as $old
     | [.items[] | select((is_old | not) and is_failing)] as $failing
     # A pod that is not ready can go if it has no vote, or if its vote does not decide whether there is a quorum.
-    | [$old[] | select((is_up | not) and (is_learner or (is_running | not) or $ready_voters == 0 or 2 * $ready_voters > $voters))] as $sick
+    # Without a quorum, a silent member may have lost its files, and hold the only state.
+    | [$old[] | select((is_up | not) and (is_learner or (is_running | not) or ($ready_voters == 0 and has_status)
+        or 2 * $ready_voters > $voters))] as $sick
     | [$old[] | select(is_learner)] as $old_learners
     | if $set.status.observedGeneration != $set.metadata.generation then "wait the StatefulSet has changed"
       elif any($cluster.members[]?; .reason == "files_gone") then
         "wait a member's files are gone, and its memory may hold the only state; run `lockstep recover`"
       elif $failing != [] then "wait \($failing[0].metadata.name) does not run with the new template yet"
       elif $sick != [] then "delete \($sick[0].metadata.name)"
+      elif $ready_voters == 0 and $old != [] then
+        "wait \($old[0].metadata.name) does not answer; delete that pod unless its log says that its files are gone"
       elif $up < $set.spec.replicas then "wait only \($up) of \($set.spec.replicas) members are ready"
       elif $old == [] then "finish"
       elif $old_learners != [] then "delete \($old_learners[-1].metadata.name)"

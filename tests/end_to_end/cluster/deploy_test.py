@@ -297,6 +297,8 @@ def next_step(description, status):
         ("old old,unready old,unready", "wait only 1 of 3"),
         ("old old,unready old,stopped", "delete bank-3"),
         ("old,unready old,unready old,unready", "delete bank-1"),
+        ("old,unready,silent old,unready old,unready", "delete bank-2"),
+        ("old,unready,silent new,unready new,unready", "wait bank-1 does not answer"),
         ("old,unready,erased old,unready old,unready", "wait a member's files are gone"),
         # The learner goes first, and must run with the new template before a voter goes.
         ("old,learner old old old", "delete bank-1"),
@@ -332,7 +334,7 @@ def test_rollout_takes_an_unconfirmed_learner_for_a_voter():
     members = "old old old new,learner"
     for status in None, status_of(members) | {"leader": 0}, status_of(members) | {"voters": 4}:
         assert next_step(members, status) == "wait only 3 of 4 members are ready"
-    assert next_step("old,unready old,unready old,unready", None) == "delete bank-1"
+    assert next_step("old,unready old,unready old,unready", None).startswith("wait bank-1 does not answer")
 
 
 def test_clients_reach_a_member_that_is_not_ready():

@@ -565,6 +565,9 @@ bool NodeView::is_status_stale() const {
 std::string NodeView::not_leader_text() const {
   const consensus::NodeId self = log.member().self();
   const consensus::NodeId leader = member_status().leader;
+  const Condition cause = health.outage().load(std::memory_order_relaxed).cause;
+  if ((leader == 0 || leader == self) && cause != Condition::no_leader)
+    return fmt::format("node {}: {}", self, row_of(cause).client_error);
   if (leader == 0) return fmt::format("node {} is not the leader, and no leader is known", self);
   if (leader == self) return fmt::format("node {} is the leader, but does not accept requests now", self);
   const std::string address = log.member().leadership().members.find(leader).native;

@@ -92,6 +92,7 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
   if (error.kind == Kind::misuse ||
       (error.kind == Kind::rejected && (is_denied || error.code == WireError::invalid_key)))
     return {ErrorCode::usage, fmt::format("{}: {}", actor, error.message)};
+  if (error.message.contains(connect_)) return {ErrorCode::io, error.message};
   return {ErrorCode::io, fmt::format("{}: {}", connect_, error.message)};
 }
 

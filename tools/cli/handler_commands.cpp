@@ -11,6 +11,7 @@
 #include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <thread>
 
 #include "base/json_text.hpp"
@@ -23,6 +24,7 @@
 #include "server/admin/http.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
@@ -108,14 +110,12 @@ struct ResolveOptions {
   bool json = false;
 };
 
-/// Tries each address in turn, because only the leader can journal the decision. Returns the reply, whose outcome is
-/// "done" or "waiting", with its sender in "admin".
-Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, const std::string& verb,
-                                     const std::string& query) {
-  const int timeout_ms = default_timeout_ms(5000);
+/// Tries each address once. Returns nothing if none leads, and then has their answers in `errors`.
+Result<std::optional<nlohmann::json>> offer_decision(const std::vector<std::string>& admins, const std::string& verb,
+                                                     const std::string& query, int timeout_ms,
+                                                     std::vector<std::string>& errors) {
   const std::string path = fmt::format("/cluster/{}?{}", verb, query);
   const std::string schema = fmt::format("lockstep.cluster.{}/1", verb);
-  std::vector<std::string> errors;
   for (const std::string& admin : admins) {
     const auto body = admin_post(LOCKSTEP_TRY(parse_admin_address(admin)), path, timeout_ms);
     if (!body && body.error().code == ErrorCode::usage) return std::unexpected(body.error());
@@ -129,10 +129,29 @@ Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, con
                   page["message"].get<std::string>());
     } else {
       page["admin"] = admin;
-      return page;
+      return std::optional<nlohmann::json>(std::move(page));
     }
   }
-  return fail(ErrorCode::incomplete, join(errors, "; ") + "; check `lockstep cluster status`");
+  return std::nullopt;
+}
+
+/// Looks for the leader until the timeout, because only the leader can journal the decision. Returns the reply, whose
+/// outcome is "done" or "waiting", with its sender in "admin".
+Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, const std::string& verb,
+                                     const std::string& query) {
+  const int timeout_ms = default_timeout_ms(5000);
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms);
+  WaitNotice notice;
+  for (;;) {
+    std::vector<std::string> errors;
+    const std::optional<nlohmann::json> page = LOCKSTEP_TRY(offer_decision(admins, verb, query, timeout_ms, errors));
+    if (page) return *page;
+    if (std::chrono::steady_clock::now() >= deadline)
+      return fail(ErrorCode::incomplete, join(errors, "; ") + "; check `lockstep cluster status`");
+
+    notice.update(join(errors, "; "));
+    std::this_thread::sleep_for(std::chrono::milliseconds(100));
+  }
 }
 
 Result<void> resolve_command(const ResolveOptions& options) {

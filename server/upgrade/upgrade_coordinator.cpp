@@ -118,7 +118,8 @@ bool UpgradeCoordinator::has_all_reports() {
     has_all = false;
     are_connected = are_connected && each.is_connected;
     if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
-      abandon(fmt::format("node {0} is unreachable; start it, or pass --without-members {0}", each.id));
+      abandon(
+          fmt::format("node {0} is unreachable; repair it as `recover` says, or pass --without-members {0}", each.id));
     if (now_ns_ >= deadline_ns_)
       abandon(fmt::format("node {} did not finish the {}",
                           is_frozen() || reports_.contains(each.id) ? each.id : rehearsing_member(),

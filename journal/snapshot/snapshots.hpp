@@ -10,6 +10,7 @@
 #include <functional>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/error.hpp"
@@ -17,6 +18,9 @@
 #include "journal/snapshot/snapshot_reader.hpp"
 
 namespace lockstep {
+
+/// Follows the name of a snapshot whose state was corrupt in memory. No start and no restore uses such a file.
+inline constexpr std::string_view corrupt_copy_suffix = ".bad";
 
 /// Returns the batch indexes in the snapshot file names, newest first.
 [[nodiscard]] Result<std::vector<std::uint64_t>> list_snapshots(Disk& disk, const std::string& directory);

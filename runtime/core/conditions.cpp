@@ -304,6 +304,7 @@ constexpr ConditionRow condition_rows[] = {
      .alert = "LockstepStateCorrupt",
      .remedies =
          {"test the host's memory; if its peers have had that fault too, fix the query that writes to its actor",
+          "queries of the actor that its log names may have got wrong values before the fault was found",
           "then restart the node"}},
     {.condition = Condition::replay_differs,
      .name = "replay_differs",

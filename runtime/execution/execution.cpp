@@ -325,6 +325,10 @@ void Execution::stop_output() {
   for (const auto& each : query_servers_) each->hold_queries(true);
 }
 
+void Execution::scan_memory() {
+  for (const auto& each : executors_) each->scrubber().scan_all();
+}
+
 bool Execution::has_corrupt_actor(std::uint32_t type) {
   return std::ranges::any_of(executors_, [&](const auto& each) { return each->scrubber().has_corrupt_actor(type); });
 }

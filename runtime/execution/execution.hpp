@@ -182,7 +182,9 @@ class Execution {
   /// executors run on their threads.
   void start_memory_checks();
   [[nodiscard]] CorruptionAlarm& corruption() { return corruption_; }
-  /// These two call the Scrubber of each executor. All executors must be idle.
+  [[nodiscard]] const ReleaseGate& gate() const { return gate_; }
+  /// These three call the Scrubber of each executor. All executors must be idle.
+  void scan_memory();
   [[nodiscard]] bool has_corrupt_actor(std::uint32_t type);
   void rehash(std::uint32_t type);
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.

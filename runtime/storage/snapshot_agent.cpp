@@ -62,6 +62,7 @@ int SnapshotAgent::do_work(const Now& now) {
   const bool is_sampling = measure_execution(now.steady_ns);
   auto done = work(now);
   if (!done) {
+    if (done.error().code == ErrorCode::diverged) execution_.corruption().raise(CorruptionAlarm::any_type);
     abandon(done.error().message);
     done = 1;
   }

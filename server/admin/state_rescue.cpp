@@ -11,7 +11,6 @@
 
 #include "base/json_text.hpp"
 #include "base/log.hpp"
-#include "journal/snapshot/snapshots.hpp"
 
 namespace lockstep {
 
@@ -46,13 +45,13 @@ std::string StateRescue::handle_request(const std::map<std::string, std::string>
   }
   if (task_.wait_for(std::chrono::milliseconds(100)) != std::future_status::ready) return json_text(page);
 
-  const Result<std::uint64_t> batch = task_.get();
+  const Result<StateMachine::SavedFile> saved = task_.get();
   if (target_ != to->second) return json_text(page);
-  if (!batch) return reject(batch.error().message);
+  if (!saved) return reject(saved.error().message);
 
   std::error_code ignored;
-  const std::string file = std::filesystem::absolute(target_, ignored) / snapshot_name(*batch);
-  page.update({{"outcome", "done"}, {"batch", *batch}, {"file", file}});
+  const std::string file = std::filesystem::absolute(target_, ignored) / saved->name;
+  page.update({{"outcome", "done"}, {"batch", saved->batch}, {"file", file}});
   return json_text(page);
 }
 
@@ -62,7 +61,7 @@ void StateRescue::finish() {
 }
 
 /// The replicator commits nothing more, so the executors are idle once they have finished and stopped their queries.
-Result<std::uint64_t> StateRescue::save(const std::string& to) {
+Result<StateMachine::SavedFile> StateRescue::save(const std::string& to) {
   Execution& execution = state_.execution();
   const auto is_idle = [&] {
     return execution.pool().executed_by_all() == execution.pool().committed().read() &&
@@ -76,13 +75,14 @@ Result<std::uint64_t> StateRescue::save(const std::string& to) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
 
-  Result<std::uint64_t> batch = fail(ErrorCode::incomplete, "the executors are still busy; run the command again");
-  if (is_idle()) batch = state_.save_to(to);
+  Result<StateMachine::SavedFile> saved =
+      fail(ErrorCode::incomplete, "the executors are still busy; run the command again");
+  if (is_idle()) saved = state_.save_to(to);
   execution.hold_queries(false);
   wake_executors_();
 
-  if (batch) log(LogLevel::info, "node", "saved the state after batch {} in {}", *batch, to);
-  return batch;
+  if (saved) log(LogLevel::info, "node", "saved the state after batch {} in {}", saved->batch, to);
+  return saved;
 }
 
 }  // namespace lockstep

@@ -32,7 +32,7 @@ class StateRescue {
   void finish();
 
  private:
-  [[nodiscard]] Result<std::uint64_t> save(const std::string& to);
+  [[nodiscard]] Result<StateMachine::SavedFile> save(const std::string& to);
 
   StateMachine& state_;
   const cluster::Replicator& replicator_;
@@ -40,7 +40,7 @@ class StateRescue {
 
   std::mutex mutex_;  // Guards the fields below.
   std::string target_;
-  std::future<Result<std::uint64_t>> task_;
+  std::future<Result<StateMachine::SavedFile>> task_;
 };
 
 }  // namespace lockstep

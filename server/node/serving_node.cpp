@@ -584,6 +584,7 @@ Result<void> ServingNode::stop() {
   const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
   const bool is_corrupt = state_->execution().corruption().is_raised();
+  if (is_corrupt) state_->execution().scan_memory();  // The log then names the actor, whoever has raised the alarm.
   const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
   // The evidence lets a member take part in a skip before it has heard from a leader again.
   if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());

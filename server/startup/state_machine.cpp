@@ -123,12 +123,15 @@ void StateMachine::judge_corruption() {
     log(LogLevel::warning, "node", "{}", removed.error().message);
   }
 
-  if (!fence_ && execution_->has_corrupt_actor(*type)) {
-    memory_faults_.untracked_types.push_back(*type);
+  for (const ActorType& each : env_.application.actors()) {
+    const bool is_suspect = *type == CorruptionAlarm::any_type || *type == each.id;
+    if (fence_ || !is_suspect || !execution_->has_corrupt_actor(each.id)) continue;
+
+    memory_faults_.untracked_types.push_back(each.id);
     return log(LogLevel::error, "node",
                "the replay has corrupted an actor of {0} too, so a handler makes untracked writes; the node serves on; "
                "find the handler with `{1} verify --checked --data {2}`, and upgrade to its fix",
-               env_.application.actor(*type)->name, program_invocation_name, config_.data);
+               each.name, program_invocation_name, config_.data);
   }
 
   ++memory_faults_.host_faults;
@@ -712,9 +715,12 @@ std::optional<Checkpoint> StateMachine::final_state(std::uint64_t durable_index)
   return execution_->end(pool.header(last));
 }
 
-Result<std::uint64_t> StateMachine::save_to(const std::string& directory) {
+Result<StateMachine::SavedFile> StateMachine::save_to(const std::string& directory) {
+  execution_->scan_memory();
+  const std::string_view suffix = execution_->corruption().is_raised() ? corrupt_copy_suffix : "";
+
   // The files are gone, so no replay will ever compare these hashes.
-  for (const std::uint32_t type : memory_faults_.untracked_types) execution_->rehash(type);
+  for (const ActorType& type : env_.application.actors()) execution_->rehash(type.id);
   const std::optional<Checkpoint> hashes = final_state(UINT64_MAX);
   if (!hashes) return fail(ErrorCode::incomplete, "the node has not executed a batch");
 
@@ -724,8 +730,8 @@ Result<std::uint64_t> StateMachine::save_to(const std::string& directory) {
     return fail(ErrorCode::usage, directory + " is a data directory; choose another directory");
 
   const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
-  LOCKSTEP_TRY(save_shards(disk, directory, execution_->all_executors(), header, env_.application));
-  return hashes->batch;
+  LOCKSTEP_TRY(save_shards(disk, directory, execution_->all_executors(), header, env_.application, suffix));
+  return SavedFile{hashes->batch, snapshot_name(hashes->batch) + std::string(suffix)};
 }
 
 bool StateMachine::has_room_for_copy() {
@@ -733,7 +739,6 @@ bool StateMachine::has_room_for_copy() {
 }
 
 Result<void> StateMachine::keep_corrupt_copy() {
-  constexpr std::string_view suffix = ".bad";
   if (is_copy_kept_ || execution_->pool().committed().read() == replayed_.end.index) return {};
 
   // A compaction may hold its batch. That batch's hashes are wrong, so they must not reach the hash log.
@@ -746,13 +751,13 @@ Result<void> StateMachine::keep_corrupt_copy() {
   if (!hashes) return fail(ErrorCode::incomplete, "the executors have stopped within a batch");
 
   const SnapshotHeader header = snapshot_header_of(*hashes, identity_.cluster_id, encode(genesis_));
-  const auto saved =
-      save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, suffix);
+  const auto saved = save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application,
+                                 corrupt_copy_suffix);
   has_copy_failed_.store(!saved, std::memory_order_relaxed);
   LOCKSTEP_TRY(saved);
   is_copy_kept_ = true;
 
-  const std::string path = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), suffix);
+  const std::string path = fmt::format("{}/{}{}", config_.data, snapshot_name(hashes->batch), corrupt_copy_suffix);
   if (hash_log_->last_index() == hashes->batch)
     kept_copy_ = path;
   else

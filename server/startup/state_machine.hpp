@@ -82,9 +82,12 @@ class StateMachine {
   /// snapshot, and the same build starts from it. Call after record_final_hashes(). The hard state does not list this
   /// snapshot yet, so another build still replays and verifies the journal.
   [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t durable_index);
-  /// Writes a snapshot of the last executed batch to another directory, which it creates. Returns that batch. The
-  /// executors must be idle.
-  [[nodiscard]] Result<std::uint64_t> save_to(const std::string& directory);
+  struct SavedFile {
+    std::uint64_t batch = 0;
+    std::string name;  ///< Ends with corrupt_copy_suffix if the memory is corrupt.
+  };
+  /// Writes a snapshot of the last executed batch to another directory, which it creates. The executors must be idle.
+  [[nodiscard]] Result<SavedFile> save_to(const std::string& directory);
   /// Writes a corrupt state to a file that no start uses, until a replay has reproduced its hashes. Call after
   /// record_final_hashes(). Does nothing once it has succeeded.
   [[nodiscard]] Result<void> keep_corrupt_copy();

@@ -155,6 +155,24 @@ TEST_CASE("a member whose host corrupts its memory again stays fenced, and the o
   }
 }
 
+TEST_CASE("a snapshot that meets a flipped bit before the scrubber does stops the node too") {
+  for (const Victim role : victims) {
+    CAPTURE(role);
+    Cluster cluster(role);
+    auto& node = cluster.members.at(cluster.victim).node();
+    const auto snapshot_page = [&](bool is_request) { return node.admin_handlers().snapshot(is_request); };
+
+    cluster.flip_bit();
+    snapshot_page(true);
+    const auto has_failed = [&] { return snapshot_page(false).contains("did not track"); };
+    REQUIRE_MESSAGE(cluster.wait(has_failed, false, second_ns / 2), snapshot_page(false));
+    CHECK(cluster.health(cluster.victim).has(Condition::corrupt_memory));
+
+    REQUIRE_MESSAGE(cluster.await(Condition::memory_fault), cluster.members.describe());
+    cluster.check_healed();
+  }
+}
+
 TEST_CASE("a second fault fences a member also if a compaction finds it") {
   Cluster cluster(Victim::follower);
   cluster.members.oracle().disable_state_checks();

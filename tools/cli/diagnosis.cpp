@@ -18,6 +18,7 @@
 #include "journal/format/snapshot_format.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/skips.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
@@ -292,18 +293,27 @@ class ClusterDiagnosis {
     const ClusterRow& best = *most_advanced_member();
     if (serves() && possible_witnesses().empty()) {
       fault.remedies.front() = "the other members have its state; for a copy of its own, " + fault.remedies.front();
-      add_replacement(fault, row, "");
-      fault.remedies.emplace_back("then stop the old node");
+      const bool is_removed = std::ranges::count(best.members, row.node, &NodeStatus::Member::node) == 0;
+      if (!is_removed) add_replacement(fault, row, "");
+      fault.remedies.emplace_back(is_removed ? "it is no longer a member, so stop it" : "then stop the old node");
       fault.risk = "nothing, while a majority of the members keeps its data";
     } else if (&row != &best && best.conditions.has(Condition::files_gone)) {
       fault.remedies = {
-          fmt::format("do not stop the node until the state of {}, which is newer, is saved", member_name(best))};
+          fmt::format("do not stop the node until the state of {}, the newest, is saved", member_name(best))};
     } else if (is_newest_state_in_memory()) {
       fault.remedies.push_back(
           "unless a member that is down has a newer log, stop all nodes, and move the remains of the directory "
           "away, and restore the saved FILE: " +
           next_command("restore FILE", row.status.data));
+      if (!row.address.empty())
+        fault.remedies.emplace_back(
+            "then give all members a new key, and follow \"Bring back a cluster\" in the backup guide from step 3");
     }
+
+    if (row.conditions.has(Condition::corrupt_memory) && !serves())
+      fault.remedies.emplace_back(
+          "its memory is corrupt too, so prefer another member's state; if there is none, remove .bad from the name of "
+          "the saved file, and check the actor that the log names after the restore");
   }
 
   void refine_wrong_clock(Fault& fault, const ClusterRow& row) const {
@@ -421,12 +431,11 @@ bool is_skipped(Disk& disk, const std::string& data, const InvocationId& id) {
 
 /// Returns the copy of a standalone node's corrupt state, unless a snapshot or a break has superseded it.
 std::string find_unmatched_copy(Disk& disk, const std::string& data, const HardState& state) {
-  constexpr std::string_view suffix = ".bad";
   if (state.is_member()) return {};
 
   for (const std::string& name : disk.list(data).value_or(std::vector<std::string>{})) {
-    if (!name.ends_with(suffix)) continue;
-    const auto batch = snapshot_index_of(name.substr(0, name.size() - suffix.size()));
+    if (!name.ends_with(corrupt_copy_suffix)) continue;
+    const auto batch = snapshot_index_of(name.substr(0, name.size() - corrupt_copy_suffix.size()));
     if (!batch || *batch <= state.snapshot_index) continue;
 
     const auto directory = DataDirectory::open(disk, data);

@@ -18,6 +18,8 @@ class CorruptionAlarm {
  public:
   /// Stands for the actor type if a stored reply is corrupt.
   static constexpr std::uint32_t stored_reply = 0;
+  /// Stands for the actor type if a hash of the whole state is wrong.
+  static constexpr std::uint32_t any_type = UINT32_MAX;
 
   /// `stop_output` runs once, on the thread that raises the alarm.
   explicit CorruptionAlarm(std::function<void()> stop_output = [] {}) : stop_output_(std::move(stop_output)) {}
@@ -26,7 +28,8 @@ class CorruptionAlarm {
   void tolerate(std::vector<std::uint32_t> untracked_types) { untracked_types_ = std::move(untracked_types); }
   /// Returns false, and does nothing, for a tolerated type. A rebuild would not repair it.
   bool raise(std::uint32_t actor_type) {
-    if (std::ranges::count(untracked_types_, actor_type) != 0) return false;
+    const auto is_cause = [&](std::uint32_t type) { return actor_type == any_type || actor_type == type; };
+    if (std::ranges::any_of(untracked_types_, is_cause)) return false;
 
     std::call_once(first_, [&] {
       stop_output_();

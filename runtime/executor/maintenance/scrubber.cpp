@@ -40,11 +40,22 @@ void Scrubber::step(std::int64_t now_ns) {
       if (!is_ranking) next_step_ns_ = now_ns + rest_ns;
       return;
     }
-    ShardMemory& memory = shard_at(next_).memory;
-    memory.digest();
-    if (!memory.is_intact(next_.arena, next_.page)) report();
-    bytes += std::clamp(memory.image(next_.arena).size(), min_cost_bytes, page_bytes);
+    check_next_page();
+    bytes += std::clamp(shard_at(next_).memory.image(next_.arena).size(), min_cost_bytes, page_bytes);
   }
+}
+
+void Scrubber::scan_all() {
+  if (alarm_ == nullptr) return;
+
+  found_in_pass_ = 0;
+  for (next_ = {}; find_next_page(); ++next_.page) check_next_page();
+}
+
+void Scrubber::check_next_page() {
+  ShardMemory& memory = shard_at(next_).memory;
+  memory.digest();
+  if (!memory.is_intact(next_.arena, next_.page)) report();
 }
 
 bool Scrubber::exists(const Place& place) const {
@@ -83,6 +94,7 @@ void Scrubber::report() {
 void Scrubber::before_checkpoint() {
   if (alarm_ == nullptr || !alarm_->is_exposed()) return;
   sessions_.expose_corruption();
+  if (!finding_) scan_all();
 
   // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted.
   const std::optional<Place> place = std::exchange(finding_, std::nullopt);

@@ -40,6 +40,8 @@ class Scrubber {
   /// Rehashes the last corrupt page found, if the alarm is exposed. The state hash then differs from that of the
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.
   void before_checkpoint();
+  /// Checks all pages at once, and reports them as step() does. Does nothing before start().
+  void scan_all();
   /// Checks all actors of a type at once.
   [[nodiscard]] bool has_corrupt_actor(std::uint32_t type);
   /// Makes the hashes of all actors of a type cover their present contents.
@@ -61,6 +63,7 @@ class Scrubber {
   }
   [[nodiscard]] bool exists(const Place& place) const;
   [[nodiscard]] bool find_next_page();
+  void check_next_page();
   void report();
   [[nodiscard]] std::vector<Place> find_corrupt_pages(std::uint32_t type);
   void rehash_page(const Place& place);

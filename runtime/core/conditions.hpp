@@ -140,7 +140,7 @@ struct alignas(8) Outage {
   bool is_closed = false;                  ///< The node takes no request, even if it is standalone.
   bool is_disk_full = false;               ///< A full disk has blocked the journal for seconds.
   bool is_behind = false;                  ///< This member may lack committed batches, so it serves no subscriptions.
-  bool has_corrupt_memory = false;         ///< The node takes no stale query either.
+  bool rejects_queries = false;            ///< The node takes no stale query either.
   std::uint8_t padding[2] = {};
 
   friend bool operator==(const Outage&, const Outage&) = default;

@@ -37,6 +37,7 @@ class ReleaseGate {
 
   /// Stops releasing. Returns the last batch that was released.
   std::uint64_t close() { return state_.fetch_or(closed_bit, std::memory_order_relaxed) & ~closed_bit; }
+  [[nodiscard]] bool is_closed() const { return (state_.load(std::memory_order_relaxed) & closed_bit) != 0; }
 
  private:
   static constexpr std::uint64_t closed_bit = std::uint64_t{1} << 63U;

@@ -139,7 +139,42 @@ void await_journal(const CrashFile& file, std::uint64_t batch) {
   for (int ms = 0; ms != max_wait_ms && file.awaits_journal(batch); ++ms) nanosleep(&one_ms, nullptr);
 }
 
-[[noreturn]] void report_and_die(CrashContext& context) {
+/// Does the work of the SDK's destructors that a jump out of a handler skips.
+void prepare_jump() {
+  detail::Uninterruptible::reset();
+  detail::found_entries.clear();
+}
+
+[[noreturn]] void jump_to_landing(TrapKind kind, const char* what) {
+  // A refusal is an ordinary result, so it must not hide a fault.
+  if (detail::pending_trap() == TrapKind::refused) detail::clear_trap();
+  detail::note_trap(kind, what);
+  prepare_jump();
+  siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
+}
+
+/// Returns true if the handler can be undone, and a restart would lose the state.
+bool must_keep_memory(const CrashContext& context) {
+  const bool can_undo = TrapLanding::current != nullptr && !context.marker->is_paused() && !context.is_heap_suspect;
+  if (!can_undo || context.file == nullptr) return false;
+
+  bool are_files_gone = false;
+  run_despite_faults([&] { are_files_gone = context.file->are_files_gone(); });
+  return are_files_gone;
+}
+
+/// Undoes the crashed handler like a trap. record_crash() has closed the gate, so no client sees any later result.
+[[noreturn]] void undo_crashed_handler(CrashContext& context) {
+  log(LogLevel::error, "executor", "the node's files are gone, so it undoes that handler instead of restarting");
+  alarm(0);
+  context.signal = 0;
+  context.cause = nullptr;
+  thread_signal_stack->close_reserve();
+  is_handling_signal = false;
+  jump_to_landing(TrapKind::skipped, "");
+}
+
+[[noreturn]] void report_crash(CrashContext& context) {
   alarm(report_timeout_s);  // Ends the process if the disk stalls or the report deadlocks.
   const Crash crash = record_crash(context);
   if (context.file != nullptr) await_journal(*context.file, crash.invocation.id.batch);
@@ -157,6 +192,8 @@ void await_journal(const CrashFile& file, std::uint64_t batch) {
     context.backtrace.print_addresses();
   }
   flush_log();
+
+  if (must_keep_memory(context)) undo_crashed_handler(context);
   end_after_crash(is_timeout ? SIGABRT : context.signal);
 }
 
@@ -175,12 +212,6 @@ bool note_failure(CrashContext& context, int signal, const siginfo_t& info, cons
   return signal == timeout_signal && stack.fault_on_return();
 }
 
-/// Does the work of the SDK's destructors that a jump out of a handler skips.
-void prepare_jump() {
-  detail::Uninterruptible::reset();
-  detail::found_entries.clear();
-}
-
 /// Handles a crash or timeout in user code. In a query, jumps back to the executor; otherwise ends the process.
 /// Returns only if the signal interrupted a library call, such as malloc(), that must finish first.
 void handle_failure(CrashContext& context, int signal, const siginfo_t& info, ucontext_t& registers) {
@@ -194,7 +225,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   // watchdog will send another timeout signal.
   if (signal == timeout_signal && stack.is_in_allocator() && context.recovery != nullptr) return;
   context.is_heap_suspect = stack.is_in_allocator();
-  if (context.recovery == nullptr || context.marker->is_paused()) report_and_die(context);
+  if (context.recovery == nullptr || context.marker->is_paused()) report_crash(context);
   thread_signal_stack->close_reserve();
   prepare_jump();
   TrapLanding::set(nullptr);
@@ -220,14 +251,6 @@ bool should_time_out(CrashContext& context) {
 [[nodiscard]] bool can_trap() {
   return TrapLanding::current != nullptr && !is_handling_signal && errno != ENOMEM &&
          (active_crash_context == nullptr || active_crash_context->signal == 0);
-}
-
-[[noreturn]] void jump_to_landing(TrapKind kind, const char* what) {
-  // A refusal is an ordinary result, so it must not hide a fault.
-  if (detail::pending_trap() == TrapKind::refused) detail::clear_trap();
-  detail::note_trap(kind, what);
-  prepare_jump();
-  siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
 }
 
 /// Returns true for the instruction that ends clang's failed check for null, and for __builtin_trap(), which g++ emits

@@ -23,10 +23,12 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/error.hpp"
@@ -112,6 +114,10 @@ class CrashFile {
 
   /// Names the gate of the executors. Call before they run.
   void watch(ReleaseGate& gate) { gate_ = &gate; }
+  /// Sets the function that looks for the node's files. Call before the executors' threads start.
+  void watch_files(std::function<bool()> are_gone) { are_files_gone_ = std::move(are_gone); }
+  /// Returns true if a restart would find no state. It may block, and allocates memory.
+  [[nodiscard]] bool are_files_gone() const { return are_files_gone_ && are_files_gone_(); }
   /// Call after the startup replay, which releases nothing, and before any client can connect. If the node `executes`
   /// more batches, erases the stored evidence.
   [[nodiscard]] Result<void> begin_serving(bool executes);
@@ -152,6 +158,7 @@ class CrashFile {
   const std::uint64_t conditions_;
   const bool awaits_journal_;
   ReleaseGate* gate_ = nullptr;
+  std::function<bool()> are_files_gone_;
 
   mutable std::atomic_flag is_locked_;  // Guards the members below. A mutex is not safe in a signal handler.
   CrashRecord record_;

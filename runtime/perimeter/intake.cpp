@@ -312,10 +312,10 @@ void Intake::follow_pause() {
 
 bool Intake::follow_shortage() {
   const Admission shortage = read_shortage();
+  if (shortage == Admission::not_leader) close();
   if (shortage == shortage_) return false;
 
   shortage_ = shortage;
-  if (shortage == Admission::not_leader) close();
   return shortage == Admission::disk_full;
 }
 
@@ -331,8 +331,9 @@ Admission Intake::read_shortage() const {
 
 /// A standalone node steps down like a member, so that its waiting clients learn the reason and retry.
 [[gnu::noinline]] void Intake::close() {
-  if (destinations_.leadership == nullptr) constant_leadership_.step_down();
-  if (outage().has_corrupt_memory) takes_queries_ = false;
+  const bool was_closed = shortage_ == Admission::not_leader;
+  if (!was_closed && destinations_.leadership == nullptr) constant_leadership_.step_down();
+  if (outage().rejects_queries) takes_queries_ = false;
 }
 
 /// The members halt for a moment while they agree on a skip. A client must retry through that as through an election.
@@ -352,17 +353,18 @@ std::uint64_t Intake::node_version() const {
     std::uint32_t leader;
     std::uint16_t pauses_and_step_downs;
     std::uint8_t shortage;
-    bool is_behind;
+    bool rejects_reads;  // Those of subscriptions or, once the node is closed, those of queries.
   };
 
   const std::atomic<std::uint64_t>* const pause_number = destinations_.pause_number;
   const std::uint64_t pauses = pause_number != nullptr ? pause_number->load(std::memory_order_relaxed) : 0;
   const std::uint64_t step_downs = leadership_.step_downs.load(std::memory_order_relaxed);
+  const Admission shortage = read_shortage();
   return std::bit_cast<std::uint64_t>(
       NodeVersion{.leader = static_cast<std::uint32_t>(leader()),
                   .pauses_and_step_downs = static_cast<std::uint16_t>(pauses + step_downs),
-                  .shortage = static_cast<std::uint8_t>(read_shortage()),
-                  .is_behind = is_behind()});
+                  .shortage = static_cast<std::uint8_t>(shortage),
+                  .rejects_reads = shortage == Admission::not_leader ? outage().rejects_queries : is_behind()});
 }
 
 bool Intake::is_blocked() const {

@@ -97,18 +97,20 @@ void HealthMonitor::publish_outage() {
   const auto told = std::ranges::find_if(symptoms, is_told);
 
   const bool has_corrupt_memory = symptoms.has(Condition::corrupt_memory);
+  // A crash closes the gate, and only a node without files outlives it.
+  const bool has_crashed = symptoms.has(Condition::files_gone) && state_.execution().gate().is_closed();
   const Outage outage{.cause = told != symptoms.end() ? told->condition : Condition::no_leader,
                       .is_lasting = has_long_lacked_leader(),
                       .is_closed = has_corrupt_memory || symptoms.has(Condition::files_gone),
                       .is_disk_full = is_journal_blocked(),
                       .is_behind = env_.is_member() && is_behind(symptoms),
-                      .has_corrupt_memory = has_corrupt_memory};
+                      .rejects_queries = has_corrupt_memory || has_crashed};
 
   const Outage before = outage_.exchange(outage, std::memory_order_relaxed);
   if (outage == before) return;
   // The other fields matter only once a client asks.
-  if (outage.is_closed != before.is_closed || outage.is_disk_full != before.is_disk_full ||
-      outage.is_behind != before.is_behind)
+  if (outage.is_closed != before.is_closed || outage.rejects_queries != before.rejects_queries ||
+      outage.is_disk_full != before.is_disk_full || outage.is_behind != before.is_behind)
     for (const auto& runner : runners_) runner->notify();
 
   if (outage.is_disk_full && !before.is_disk_full)
@@ -187,6 +189,8 @@ Symptoms HealthMonitor::symptoms() {
 Symptoms HealthMonitor::service_symptoms() const {
   using enum Condition;
   Symptoms symptoms;
+  const bool is_corrupt = state_.execution().corruption().is_raised();
+  if (is_corrupt) symptoms.add(corrupt_memory, "the node's memory is corrupt");
   if (log_.directory().are_files_gone()) {
     symptoms.add(files_gone, log_.directory().evidence());
     return symptoms;
@@ -197,10 +201,8 @@ Symptoms HealthMonitor::service_symptoms() const {
   if (!is_stopping_) add_hang(symptoms);
   if (state_.fence()) symptoms.add(fenced, "the node is fenced");
   if (state_.halted_before()) symptoms.add(halted, "the node is halted");
-  if (state_.execution().corruption().is_raised()) {
-    symptoms.add(corrupt_memory, "the node's memory is corrupt");
-    if (!state_.has_room_for_copy()) symptoms.add(disk_full, "the disk has no room for a copy of the corrupt state");
-  }
+  if (is_corrupt && !state_.has_room_for_copy())
+    symptoms.add(disk_full, "the disk has no room for a copy of the corrupt state");
 
   add_replication_symptoms(symptoms);
   return symptoms;

@@ -36,6 +36,7 @@
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/core/periodic_thread.hpp"
@@ -363,10 +364,26 @@ class NodeSupervisor {
   CredentialWatcher credentials_{config_};
   std::unique_ptr<Node> node_;
   Service service_;  // Destroyed before node_, which its threads use.
+  bool has_started_ = false;
   bool stopped_at_start_ = false;
 };
 
+/// Fails if `data` has no journal. A standalone node would create one, and acknowledge writes to an empty state.
+Result<void> require_earlier_journal(const std::string& data) {
+  PosixDisk disk;
+  const Result<void> found = require_journal(disk, data);
+  if (found || found.error().code == ErrorCode::corrupt) return {};  // The start explains a corrupt one.
+
+  return fail(ErrorCode::usage,
+              data +
+                  ": the journal has vanished while the node was running; bring the directory back, replace the "
+                  "member, or restore a backup");
+}
+
 Result<void> NodeSupervisor::start(ProcessHandover inherited) {
+  if (inherited.is_received || has_started_) LOCKSTEP_TRY(require_earlier_journal(config_.data));
+  has_started_ = true;
+
   LOCKSTEP_TRY(service_.begin_recovery(config_));
   config_.monitoring = service_.monitoring_address();
   LOCKSTEP_TRY(crash_restart_.enable(config_));

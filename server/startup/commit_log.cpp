@@ -109,6 +109,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
   directory_.emplace(env.reactor().blocking_disk(), config.data, writer_->maintenance().marks());
+  state.crash_file().watch_files([this] { return directory_->check(); });
   writer_->use_batch_memory(pool_->memory());
   const int error = is_log_only ? ENOTSUP : env.reactor().disk().register_buffer(pool_->memory());
   has_registered_buffers_ = error == 0;

@@ -83,7 +83,8 @@ Result<ProcessHandover> ProcessHandover::receive(NodeConfig& config) {
   if (!page.is_object()) return fail(ErrorCode::usage, "the variable LOCKSTEP_HANDOVER is for internal use; unset it");
   for_each_address(config, [&](const char* key, std::string& address) { address = page.value(key, address); });
   ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0}),
-                           .crashes = page.value("crashes", 0U)};
+                           .crashes = page.value("crashes", 0U),
+                           .is_received = true};
   if (page.contains("state")) handover.state = MemorySnapshot::adopt(inherit_descriptor(page.value("state", -1)));
   for (const auto& sockets : page.at("clients")) handover.clients.push_back(receive_sockets(sockets));
   return handover;

@@ -23,6 +23,7 @@ struct ProcessHandover {
   std::int64_t frozen_at_ns = 0;            ///< Monotonic time at which this node, as leader, paused writes; else 0.
   std::vector<ClientSockets> clients = {};  ///< One entry for each client I/O thread.
   std::uint32_t crashes = 0;                ///< Processes that have crashed since the node last finished starting.
+  bool is_received = false;                 ///< An earlier program in this process has run the node.
 
   /// Returns the in-memory file that holds this object and the addresses in `config`.
   [[nodiscard]] Result<Descriptor> write(const NodeConfig& config) const;

@@ -95,6 +95,7 @@ end_to_end = {
   'storage/restore': [bank, matching_engine, lockstep, poison, ledgers, ledger_client],
   'storage/rollback': [ledger_variant, lockstep],
   'storage/placement': [echo],
+  'storage/lost_files': [patients],
   'storage/restart': [kv, lockstep, poison],
   'storage/snapshot': [kv, lockstep],
   'tools/bisect': [cards, bank, market],

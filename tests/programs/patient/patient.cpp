@@ -77,6 +77,10 @@ struct Patient {
       suffer_from_host();
       cx.log("has checked its host");
     }
+    if (constexpr std::string_view after_host = "host, "; how.starts_with(after_host)) {
+      suffer_from_host();
+      poison::misbehave(how.substr(after_host.size()));
+    }
     if (how == "fill") values.resize(250'000, 1);
     if (how == "untracked" && !is_fixed) flip_bit();
     if (how == "spoil" || how == "clean") {

@@ -67,6 +67,10 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
   if (how == "exit") std::exit(0);
   if (how == "quick_exit") std::quick_exit(0);
   if (how.starts_with("recurse")) recurse(how == "recurse_in_malloc");
+  if (how == "double_free") {
+    churn();
+    std::free(block);
+  }
   if (how == "leak") {
     std::vector<char> leaked(100 << 20, 1);
     block = leaked.data();

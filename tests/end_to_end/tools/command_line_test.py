@@ -207,6 +207,9 @@ def scripted_admin(*pages):
             server.shutdown()
 
 
+impatient_lockstep = "env", "LOCKSTEP_TIMEOUT_MS=2000", lockstep  # For a command that must give up.
+
+
 def cluster_page(verb, outcome, **fields):
     return {"schema": f"lockstep.cluster.{verb}/1", "outcome": outcome, "message": f"it is {outcome}", **fields}
 
@@ -235,10 +238,16 @@ def test_a_decision_goes_to_each_member_until_the_leader_takes_it():
         ):
             others = f"127.0.0.1:1,{follower}"
             phrases = ["cannot connect", f"{follower}: it is not_leader", "cluster status"]
-            fails(5, phrases, lockstep, "recover", *command, "--admin", others)
+            fails(5, phrases, *impatient_lockstep, "recover", *command, "--admin", others)
             printed = run_json(lockstep, "recover", *command, "--admin", f"{others},{leader},{leader}")
             assert printed == {"schema": f"lockstep.{verb}/1", **report}
             assert requests == [f"POST /cluster/{verb}?{query}"]
+
+
+def test_a_decision_waits_for_an_election():
+    with scripted_admin(*[cluster_page("unban", "not_leader")] * 2, cluster_page("unban", "done")) as (admin, requests):
+        assert "has ended" in run(lockstep, "recover", "unban", "8.5.1", "--admin", admin)
+        assert len(requests) == 3
 
 
 def test_skip_names_the_member_that_took_the_decision():
@@ -278,7 +287,7 @@ def test_the_reply_of_another_service_is_not_a_success():
                 ("not valid lockstep.clock.accept/1", "recover", "clock"),
                 ("not from a lockstep node", "cluster", "snapshot"),
             ):
-                fails(5, [f"{admin}: the reply is {phrase}"], lockstep, *command, "--admin", admin)
+                fails(5, [f"{admin}: the reply is {phrase}"], *impatient_lockstep, *command, "--admin", admin)
 
 
 def test_manifest_prints_the_same_as_text_and_as_json():

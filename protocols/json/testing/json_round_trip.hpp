@@ -50,6 +50,12 @@ const fbs::Object& type_of() {
   return *types.find(message_id<M>);
 }
 
+/// An encoded message holds only the canonical NaN, which is positive. See lockstep/detail/canonical_nan.hpp.
+inline std::string without_nan_signs(std::string json) {
+  for (auto at = json.find("\"-nan\""); at != std::string::npos; at = json.find("\"-nan\"", at)) json.erase(at + 1, 1);
+  return json;
+}
+
 /// Returns false if `payload` fails verification. Otherwise checks that the message survives a JSON round trip and a
 /// copy through MessageBuilder, and aborts if it does not.
 inline bool check_round_trip(const std::vector<std::byte>& payload) {
@@ -68,8 +74,9 @@ inline bool check_round_trip(const std::vector<std::byte>& payload) {
   static MessageBuilder builder(4U << 20U);
   const auto copy = builder.encode<Drawing>(decode<Drawing>(payload.data()));
   LOCKSTEP_ASSERT(fbs::verify_message(type, copy), "a forwarded message must be valid");
-  LOCKSTEP_ASSERT(json.contains("\"$raw\"") || fbs::message_to_json(type, copy) == json,
-                  "forwarding must preserve a message");
+  LOCKSTEP_ASSERT(
+      json.contains("\"$raw\"") || without_nan_signs(fbs::message_to_json(type, copy)) == without_nan_signs(json),
+      "forwarding must preserve a message");
   return true;
 }
 

@@ -40,7 +40,7 @@ enum class Fault : std::uint32_t { none, throws, null_pointer, misuse, refuses, 
 
 int* volatile nowhere = nullptr;
 
-void commit_fault(Fault fault, Context& cx) {
+__attribute__((noinline, no_sanitize("undefined"))) void commit_fault(Fault fault, Context& cx) {
   if (fault == Fault::throws) throw std::runtime_error("injected failure");
   if (fault == Fault::null_pointer) *nowhere = 1;
   if (fault == Fault::misuse) static_cast<void>(cx.random_below(0));

@@ -63,6 +63,7 @@ void BackupSource::note_progress(std::uint64_t client, Progress progress) {
   });
   if (backups_.size() == max_backups && !backups_.contains(client)) return;
   Progress& known = backups_[client];
+  progress.first_report_time_ns = known.first_report_time_ns != 0 ? known.first_report_time_ns : node_.clock.real_ns();
   if (!progress.is_restorable) progress.time_ns = known.time_ns != 0 ? known.time_ns : node_.clock.real_ns();
   progress.time_ns = std::max(progress.time_ns, known.time_ns);
   known = progress;
@@ -75,8 +76,9 @@ std::optional<std::int64_t> BackupSource::lag_ns() {
   std::optional<std::int64_t> lag_ns;
   const std::int64_t now_ns = node_.clock.real_ns();
   for (auto& [id, backup] : backups_) {
-    if (backup.time_ns == 0 || (backup.is_restorable && backup.stored == last_batch())) backup.time_ns = now_ns;
-    lag_ns = std::max(lag_ns.value_or(0), now_ns - backup.time_ns);
+    if (backup.is_restorable && backup.stored == last_batch()) backup.time_ns = now_ns;
+    const std::int64_t since_ns = backup.time_ns != 0 ? backup.time_ns : backup.first_report_time_ns;
+    lag_ns = std::max(lag_ns.value_or(0), now_ns - since_ns);
   }
   return lag_ns;
 }

@@ -95,9 +95,10 @@ class BackupSource {
   };
   struct Progress {
     std::uint64_t stored = 0;
-    std::int64_t time_ns = 0;  ///< The backup lacks nothing up to this time.
+    std::int64_t time_ns = 0;  ///< The backup lacks nothing up to this time. It is 0 before the first batch.
     bool is_restorable = true;
     std::int64_t reported_at_ns = 0;
+    std::int64_t first_report_time_ns = 0;  ///< On the real-time clock, as `time_ns` is.
   };
 
   struct KeptSnapshot {

@@ -15,6 +15,7 @@ import signal
 import socket
 import socketserver
 import threading
+import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -297,6 +298,19 @@ def test_stalled_remote_delays_no_commit():
         assert node.metrics()["lockstep_backup_lag_seconds"] > 0
         server.process.send_signal(signal.SIGCONT)
         check_restores_all(backup, "data")
+
+
+def test_a_backup_lags_before_it_has_stored_anything():
+    def lag_after_report(node, stored, time_ns):
+        node.get(f"/backup?client=1&stored={stored}&time={time_ns}&restorable=1")
+        return node.metrics()["lockstep_backup_lag_seconds"]
+
+    with serve(bank, "data") as node:
+        load(node, 10, "--depth", "1")
+        assert lag_after_report(node, stored=0, time_ns=0) > 0
+
+        hour_ago_ns = time.time_ns() - 3600 * 10**9
+        assert lag_after_report(node, stored=1, time_ns=hour_ago_ns) > 3000
 
 
 @pytest.mark.parametrize("is_remote", [False, True])

@@ -89,6 +89,7 @@ def test_a_certificate_that_expires_is_a_condition(work, new_cluster, port):
         authority.issue(f"{work}/clients", days=1)
         cluster.overrides[0] |= {"clients.certificate": "clients.pem", "clients.certificate_key": "clients.key"}
     cluster.start(0, 1, 2)
+    cluster.wait_healthy()
 
     def is_stale():
         return "stale_credentials" in [each["name"] for each in cluster.nodes[0].status()["conditions"]]

@@ -37,7 +37,8 @@ class ClientAccess;
 class NextRelease;
 struct HttpRequest;
 struct HttpResponse;
-/// What a process has learned about corruption of its state. It outlasts a reopening of the node.
+/// What a process has learned about corruption of its state. It outlasts a reopening of the node. `host_faults`
+/// also outlasts an upgrade and a restart after a crash.
 struct MemoryFaults {
   std::uint32_t host_faults = 0;                    ///< Corruptions that a replay has not reproduced.
   std::vector<std::uint32_t> untracked_types = {};  ///< Actor types whose corruption a replay has reproduced.

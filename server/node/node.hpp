@@ -88,7 +88,7 @@ class Node {
   /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
   [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
 
-  /// Returns the NodeConfig::memory_faults with which to reopen the node. Call after stop().
+  /// Returns the NodeConfig::memory_faults with which to reopen the node. Call before start() or after stop().
   [[nodiscard]] virtual MemoryFaults memory_faults() const { return environment_->config.memory_faults; }
 
   /// Returns the object that runs online upgrades, or null during journal repair.

@@ -404,6 +404,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
   node_ = LOCKSTEP_TRY(std::move(opened));
+  config_.memory_faults = node_->memory_faults();
   log(LogLevel::info, "node", "{}", node_->summary());
   if (const std::uint64_t bytes = process_read_bytes(); bytes > earlier_bytes)
     log(LogLevel::info, "node", "the start has read {} KiB", (bytes - earlier_bytes) >> 10U);

@@ -59,6 +59,7 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
 Result<Descriptor> ProcessHandover::write(const NodeConfig& config) const {
   nlohmann::json page{{"frozen_at_ns", frozen_at_ns}, {"crashes", crashes}, {"clients", nlohmann::json::array()}};
   for_each_address(config, [&](const char* key, const std::string& address) { page[key] = address; });
+  page["host_memory_faults"] = config.memory_faults.host_faults;
   if (state) page["state"] = keep_across_exec(state->descriptor());
   for (const ClientSockets& sockets : clients) page["clients"].push_back(publish_sockets(sockets));
   const std::vector<std::uint8_t> bytes = nlohmann::json::to_cbor(page);
@@ -82,6 +83,7 @@ Result<ProcessHandover> ProcessHandover::receive(NodeConfig& config) {
   const auto page = nlohmann::json::from_cbor(read_memory_file(file.get(), INT32_MAX), true, false);
   if (!page.is_object()) return fail(ErrorCode::usage, "the variable LOCKSTEP_HANDOVER is for internal use; unset it");
   for_each_address(config, [&](const char* key, std::string& address) { address = page.value(key, address); });
+  config.memory_faults.host_faults = page.value("host_memory_faults", 0U);
   ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0}),
                            .crashes = page.value("crashes", 0U),
                            .is_received = true};

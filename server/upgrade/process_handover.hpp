@@ -25,13 +25,14 @@ struct ProcessHandover {
   std::uint32_t crashes = 0;                ///< Processes that have crashed since the node last finished starting.
   bool is_received = false;                 ///< An earlier program in this process has run the node.
 
-  /// Returns the in-memory file that holds this object and the addresses in `config`.
+  /// Returns the in-memory file that holds this object, and from `config` the addresses and the number of the host's
+  /// memory faults.
   [[nodiscard]] Result<Descriptor> write(const NodeConfig& config) const;
-  /// Call before exec(). Passes this object and the addresses in `config` to the next executable, through inherited
-  /// file descriptors and the environment.
+  /// Call before exec(). Passes the file of write() to the next executable, through inherited file descriptors and
+  /// the environment.
   [[nodiscard]] Result<void> publish(const NodeConfig& config) const;
   /// Reads the data that the previous executable passed across exec with publish(), if any. Copies that executable's
-  /// addresses into `config`. Call once, before other threads start.
+  /// addresses and memory faults into `config`. Call once, before other threads start.
   [[nodiscard]] static Result<ProcessHandover> receive(NodeConfig& config);
 };
 

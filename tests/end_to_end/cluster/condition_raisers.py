@@ -540,13 +540,18 @@ def banned(site):
     site.upgrade()  # This clears `skipped`.
 
 
-@raiser()
-def memory_fault(site):
+def raise_memory_fault(site):
+    """Opens the site, and returns the advice of `recover`."""
     site.open()
     site.strike("fill")
     take_snapshot(site, site.subject)
     flip_bit_in_memory(site)
-    told(expect(site, "memory_fault"), "restart the node")
+    return expect(site, "memory_fault")
+
+
+@raiser()
+def memory_fault(site):
+    told(raise_memory_fault(site), "restart the node")
     check_bit_is_restored(site)
     site.restart_subject()
 

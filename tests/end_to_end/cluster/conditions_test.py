@@ -7,8 +7,8 @@ import itertools
 import os
 
 import pytest
-from condition_raisers import raisers
-from condition_reports import eventually, expect_healthy, table
+from condition_raisers import fault, raise_memory_fault, raisers
+from condition_reports import eventually, expect, expect_healthy, table
 from condition_site import Site
 
 slow_rows = {"hung", "corrupt_journal", "fetching_snapshot", "behind"}
@@ -54,3 +54,19 @@ def test_condition(work, name, role, load):
         expect_healthy(site)
         site.send("patient", 1, "poison.Strike", how="none").finish()
         check_deposits(site)
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("role, cause", [("standalone", "upgrade"), ("follower", "upgrade"), ("standalone", "crash")])
+def test_a_memory_fault_outlasts_a_restart_that_no_operator_made(work, role, cause):
+    del os.environ["LOCKSTEP_NODE_RESTART_AFTER_CRASH"]
+    with Site(work, role, is_loaded=False) as site:
+        raise_memory_fault(site)
+
+        if cause == "upgrade":
+            site.upgrade()
+        else:
+            fault(site, "request", "abort")
+            site.node.wait_log("the process has restarted itself after a crash")
+
+        expect(site, "memory_fault", besides=["banned", "skipped"])

@@ -44,6 +44,7 @@ enum class TrapKind : std::uint8_t {
   division_by_zero = 28,  ///< The handler divided an integer by zero.
   float_conversion = 29,  ///< The handler converted NaN, or a number that does not fit, to an integer.
   upgrade_failed = 30,    ///< The actor takes no messages, because its upgraded() handler has failed.
+  aborted = 31,           ///< The handler called abort(), std::terminate() or exit().
 };
 
 /// The result of trap_info(). Its strings are static.
@@ -83,6 +84,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::division_by_zero, "division_by_zero", "integer division by zero"},
     {TrapKind::float_conversion, "float_conversion", "floating-point number does not fit in the integer type"},
     {TrapKind::upgrade_failed, "upgrade_failed", "the actor's upgraded() handler has failed"},
+    {TrapKind::aborted, "aborted", "the handler tried to end the program"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

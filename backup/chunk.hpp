@@ -62,7 +62,7 @@ class ChunkWriter {
   /// Adds the next batch. `manifest` is the one that the batch's header names.
   void add(const BatchView& batch, std::span<const std::byte> manifest);
   void add_hashes(const Checkpoint& checkpoint);
-  void add_skip(const Skip& skip) { add_item({.kind = ChunkItem::Kind::skip}, object_bytes(skip)); }
+  void add_skip(const Skip& skip) { add_item({.kind = ChunkItem::Kind::skip}, skip.bytes()); }
 
   [[nodiscard]] std::size_t bytes() const { return bytes_.size(); }
   [[nodiscard]] std::string finish() &&;

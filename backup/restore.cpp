@@ -36,12 +36,15 @@ struct OriginalRun final : RequestLog {
   std::multiset<DeliveryKey> skipped;
 };
 
-/// Returns skips of only the saves that `skips` cover. A save has no delivery that ChangedRun could match.
-std::vector<Skip> skips_of_saves(const std::vector<Skip>& skips) {
+/// Returns the skips that ChangedRun cannot repeat. A save has no delivery to match, and a suspended timer is retried,
+/// unlike one that has crashed.
+std::vector<Skip> skips_of_handlers(const std::vector<Skip>& skips) {
   std::vector<Skip> result;
-  for (const Skip& skip : skips)
+  for (const Skip& skip : skips) {
+    if (skip.stated_scope == SkipScope::actor || skip.stated_scope == SkipScope::all_actors) result.push_back(skip);
     if (skip.covers_saves())
       result.push_back({.invocation = skip.invocation, .last_batch = skip.end_batch(), .actor_type = UINT32_MAX});
+  }
   return result;
 }
 
@@ -50,8 +53,10 @@ struct ChangedRun final : RequestLog {
   ChangedRun(Execution& execution, OriginalRun& of) : RequestLog(execution), original(of) {}
 
   void begin_delivery(const ObservedDelivery& observed) override {
-    if (!original.skipped.empty() && original.skipped.extract(key_of(observed.delivery)))
-      observed.host.get().monitor().add_skip(observed.id);
+    if (original.skipped.empty() || !original.skipped.extract(key_of(observed.delivery))) return;
+
+    InvocationMonitor& monitor = observed.host.get().monitor();
+    if (!monitor.is_skipped(observed.id, observed.delivery)) monitor.add_skip(observed.id);
   }
 
   OriginalRun& original;
@@ -164,9 +169,10 @@ class Restorer {
     ReplayStart start = position_.index == 0
                             ? ReplayStart{}
                             : LOCKSTEP_TRY(start_from_snapshot(disk, scratch_snapshot(position_.index)));
-    changed_ = LOCKSTEP_TRY(start.execution(
-        application_, genesis,
-        {.max_batch_bytes = batch_bytes_limit, .skips = skips_of_saves(replayer_->skips()), .sparse_buffers = true}));
+    changed_ = LOCKSTEP_TRY(start.execution(application_, genesis,
+                                            {.max_batch_bytes = batch_bytes_limit,
+                                             .skips = skips_of_handlers(replayer_->skips()),
+                                             .sparse_buffers = true}));
     return {};
   }
 

@@ -20,7 +20,7 @@ namespace {
 constexpr std::string_view skip_file_prefix = "skip-";
 
 std::string skip_file_name(const Skip& skip) {
-  return fmt::format("{}{}-{:016x}", skip_file_prefix, skip.invocation.text(), xxh3_64(object_bytes(skip)));
+  return fmt::format("{}{}-{:016x}", skip_file_prefix, skip.invocation.text(), xxh3_64(skip.bytes()));
 }
 
 /// Returns the content of each `skip-*` file, by path. lockstep 0.2 wrote empty files, named after the invocation.
@@ -55,6 +55,14 @@ Result<std::optional<Digest>> find_chain(Disk& disk, const std::string& director
   return batch && batch->header->index == index ? std::optional(batch->header->chain) : std::nullopt;
 }
 
+Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, std::uint64_t from_index) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return reader.position().index;
+  }
+}
+
 /// Returns the last batch that has a recorded state hash, or 0.
 Result<std::uint64_t> last_hashed_batch(Disk& disk, const std::string& directory) {
   const auto unknown = [](const std::string& reason) {
@@ -85,7 +93,7 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 
 void Skips::note_record(const Skip& skip, std::uint64_t index) {
   std::erase(unrecorded, skip);
-  if (!skip.is_of_handler()) record_batches.emplace(skip.invocation, index);
+  if (skip.is_by_operator()) record_batches.emplace(std::pair(skip.invocation, skip.delivery), index);
 }
 
 std::optional<InvocationId> unbanned_by(const RecordView& record) {
@@ -100,7 +108,7 @@ Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directo
   std::uint64_t first = UINT64_MAX;
   for (const auto& [path, skip] : files) {
     // Until a snapshot follows an operator's skip, its record tells which hashes of the peers are void.
-    const bool is_compared = !skip.is_of_handler() && skip.invocation.batch > oldest.hard_state().snapshot_index;
+    const bool is_compared = skip.is_by_operator() && skip.invocation.batch > oldest.hard_state().snapshot_index;
     if (skip.end_batch() > oldest.position().index && (skip.invocation.batch > recorded_batch || is_compared))
       first = std::min(first, skip.invocation.batch);
   }
@@ -134,8 +142,7 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
     if (std::ranges::count(skips.all, *skip) == 0) skips.all.push_back(*skip);
     skips.note_record(*skip, batch->header->index);
   }
-  std::ranges::sort(skips.all, {},
-                    [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(object_bytes(skip))); });
+  std::ranges::sort(skips.all, {}, [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(skip.bytes())); });
   return skips;
 }
 
@@ -143,7 +150,7 @@ Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& sk
   const std::string path = directory + "/" + skip_file_name(skip);
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path + ".tmp", OpenMode::append));
   LOCKSTEP_TRY(disk.truncate(file.id(), 0));
-  LOCKSTEP_TRY(disk.write(file.id(), 0, object_bytes(skip)));
+  LOCKSTEP_TRY(disk.write(file.id(), 0, skip.bytes()));
   LOCKSTEP_TRY(disk.sync(file.id()));
   LOCKSTEP_TRY(disk.rename(path + ".tmp", path));
   return disk.sync_directory(directory);
@@ -162,7 +169,7 @@ Result<void> remove_foreign_skips(Disk& disk, const std::string& directory, std:
   return {};
 }
 
-Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
+Result<Skip> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
                           const CrashEvidence& evidence, bool is_confirmed) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
@@ -172,8 +179,13 @@ Result<void> skip_offline(Disk& disk, const std::string& directory, const Invoca
     return fail(ErrorCode::usage,
                 fmt::format("{}: the journal does not contain batch {}; run `lockstep info` to see its range",
                             directory, id.batch));
-  const Skip skip{id, *chain};
-  if (const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true)); std::ranges::count(skips.all, skip) != 0)
+
+  const bool has_proposal = evidence.proposal.invocation == id;
+  const auto is_same = [&](const Skip& skip) {
+    return has_proposal ? skip.names(id, evidence.proposal.delivery) : skip.invocation == id;
+  };
+  const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true));
+  if (std::ranges::any_of(skips.all, is_same))
     return fail(ErrorCode::usage, fmt::format("{}: invocation {} is already skipped", directory, id.text()));
   if (id.batch <= state.snapshot_index)
     return fail(ErrorCode::usage, fmt::format("{}: invocation {} was executed before the snapshot from which the node "
@@ -183,12 +195,20 @@ Result<void> skip_offline(Disk& disk, const std::string& directory, const Invoca
   if (!state.is_member() && evidence.halted_at && evidence.halted_at != id)
     return fail(ErrorCode::usage, fmt::format("{}: no crash is recorded for invocation {}; the node has halted at {}",
                                               directory, id.text(), evidence.halted_at->text()));
-  if (is_confirmed) {
-    LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, id.batch - 1));
+
+  const Result<void> unseen = require_unseen(disk, directory, state, id, evidence);
+  if (!unseen && !is_confirmed) return std::unexpected(unseen.error());
+
+  // Members must store the same skip, and only its ID is common to them.
+  Skip skip = has_proposal && !state.is_member() ? evidence.proposal : Skip{id, *chain};
+  if (unseen) {
+    skip.extend_to(LOCKSTEP_TRY(find_last_batch(disk, directory, id.batch)));
   } else {
-    LOCKSTEP_TRY(require_unseen(disk, directory, state, id, evidence));
+    skip.narrow();
+    LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, id.batch - 1));
   }
-  return store_skip(disk, directory, skip);
+  LOCKSTEP_TRY(store_skip(disk, directory, skip));
+  return skip;
 }
 
 std::unexpected<Error> needs_confirmation(const InvocationId& id, const std::string& reason) {

@@ -13,6 +13,7 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/error.hpp"
@@ -27,8 +28,9 @@ struct Skips {
   std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
   std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
   std::vector<InvocationId> unbanned = {};  ///< From the unban records.
-  /// For each skip of an operator, the batch of its first record. No member executes that batch without the skip.
-  std::map<InvocationId, std::uint64_t> record_batches = {};
+  /// For each skip of an operator, by its invocation and delivery, the batch of its first record. No member executes
+  /// that batch without the skip.
+  std::map<std::pair<InvocationId, std::uint64_t>, std::uint64_t> record_batches = {};
 
   /// Notes that batch `index` has a record of `skip`.
   void note_record(const Skip& skip, std::uint64_t index);
@@ -58,12 +60,13 @@ struct Skips {
 struct CrashEvidence {
   std::optional<InvocationId> halted_at = {};
   std::uint64_t first_unseen = UINT64_MAX;  ///< The node has released no result of this batch or a later one.
+  Skip proposal = {};                       ///< The skip that removes the cause of the crash, if that is known.
 };
 
-/// Stores an operator's skip in the directory of a stopped node. Without `is_confirmed`, fails unless the node is
-/// standalone, has halted at `id`, and has released nothing of its batch. With it, also deletes the recorded hashes
-/// that the skip changes.
-[[nodiscard]] Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
+/// Stores an operator's skip in the directory of a stopped node, and returns it. The node should be standalone, have
+/// halted at `id`, and have released nothing of its batch. Otherwise the skip needs `is_confirmed`, covers only the
+/// invocation, and deletes the recorded hashes that it changes.
+[[nodiscard]] Result<Skip> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
                                         const CrashEvidence& evidence, bool is_confirmed = false);
 
 /// Returns the error for a skip that needs the operator's confirmation. `reason` says who may have seen the batch.

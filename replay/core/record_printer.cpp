@@ -21,6 +21,7 @@
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
+#include "runtime/crash/skip_policy.hpp"
 #include "runtime/executor/diagnostics/lost_messages.hpp"
 
 namespace lockstep {
@@ -151,11 +152,14 @@ nlohmann::json control_fields(const RecordView& record) {
   }
   if (kind == RecordKind::batch_limits) {
     nlohmann::json handlers = nlohmann::json::array();
-    for (const HandlerBan& ban : HandlerBan::all_in(payload))
+    std::vector<HandlerBan> bans;
+    HandlerBan::decode_all(record.header->key, payload, bans);
+    for (const HandlerBan& ban : bans)
       handlers.push_back({{"actor_type", ban.actor_type},
                           {"message_type", ban.message_type},
                           {"first_key", ban.first_key},
-                          {"last_key", ban.last_key}});
+                          {"last_key", ban.last_key},
+                          {"kinds", ban.kinds}});
     return {{"handlers", handlers}};
   }
   if (const auto found = break_in(record)) return *found;
@@ -175,8 +179,8 @@ nlohmann::json control_fields(const RecordView& record) {
     if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
   }
   if (const auto skip = skipped_by(record)) {
-    if (!skip->is_of_handler()) return {{"invocation", skip->invocation.text()}};
-    return {{"invocation", skip->invocation.text()}, {"last_batch", skip->last_batch}};
+    if (skip->has_only_id()) return {{"invocation", skip->invocation.text()}};
+    return {{"invocation", skip->invocation.text()}, {"last_batch", skip->last_batch}, {"effect", effect_of(*skip)}};
   }
   return nullptr;
 }

@@ -35,12 +35,13 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       changer_(changer),
       stored_(std::move(stored)),
       are_files_gone_(options.are_files_gone),
+      bans_(options.bans),
       publisher_(context_),
       losses_(context_, stored_),
       progress_(context_, losses_, options.progress),
       transfer_(context_),
       roster_(context_, stored_),
-      skips_(context_, roster_, losses_, options.skips),
+      skips_(context_, roster_, losses_, bans_ != nullptr ? *bans_ : Bans::none(), options.skips),
       divergence_(context_, transfer_, skips_, options.divergence),
       corruption_(context_, transfer_, progress_, options.corruption),
       gate_(context_, transfer_, divergence_, losses_),
@@ -49,7 +50,15 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       sender_(context_, repair_, options.progress.election_ms),
       appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.executed_batch),
       upgrades_(context_, snapshots_),
-      hash_secret_(context_, options.initial_members) {}
+      hash_secret_(context_, options.initial_members) {
+  enforce_bans();
+}
+
+inline void Replicator::enforce_bans() {
+  const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
+  if (bans_ != nullptr && bans_->needs_enforcing(leads)) [[unlikely]]
+    context_.sequencer.set_bans(bans_->enforce(leads, context_.clock.wall_ns()));
+}
 
 int Replicator::do_work(const Now& now) {
   int done = 0;
@@ -505,6 +514,7 @@ inline void Replicator::postpone_maintenance(const Now& now) {
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
   skips_.poll_votes();
+  enforce_bans();
 
   roster_.update();
   context_.writer.set_replicated(consensus::voter_count(context_.engine.membership()) > 1);

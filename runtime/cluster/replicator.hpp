@@ -54,6 +54,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
  public:
   struct Options {
     SkipAgreement::Options skips = {};
+    Bans* bans = nullptr;              ///< May be null. Must outlive the replicator.
     std::uint64_t executed_batch = 0;  ///< The last batch that an earlier process is known to have executed.
     ProgressOptions progress = {};
     DivergenceMonitor::Options divergence = {};
@@ -95,7 +96,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool is_drained();
 
   /// Asks the cluster to skip a handler call that crashes the program. See SkipAgreement::request(). Thread-safe.
-  [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool is_confirmed) {
+  [[nodiscard]] std::future<Result<Skip>> request_skip(const InvocationId& id, bool is_confirmed) {
     return skips_.request(id, is_confirmed);
   }
 
@@ -167,6 +168,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int append_operator_records(const Now& now);
   void seal_last_checkpoint();
   void step_down();
+  void enforce_bans();
   void withdraw_if_files_are_gone();
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
@@ -213,6 +215,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   std::mutex mutex_;  // Guards operator_records_.
   std::vector<OperatorRecord> operator_records_;
   std::atomic<bool> has_operator_records_{false};  // Relaxed: the mutex orders the data.
+
+  Bans* bans_;
 
   // Declaration order matters: each component holds references only to components declared before it.
   StatusPublisher publisher_;

@@ -19,16 +19,17 @@ constexpr std::uint64_t skip_reopen_delay_ms = 200;
 
 }  // namespace
 
-SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, Options options)
+SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, const Bans& bans,
+                             Options options)
     : context_(context),
       roster_(roster),
       losses_(losses),
       file_(options.file),
-      bans_(*options.bans),
+      bans_(bans),
       skips_(std::move(options.skips)),
       start_batch_(options.start_batch),
       halt_(options.halt),
-      proposal_(options.proposal),
+      choice_(options.choice),
       is_automatic_(options.is_automatic),
       knows_earlier_commits_(file_ == nullptr) {
   // A later leader may replace an uncommitted record. note_committed() finds those that stay.
@@ -37,11 +38,6 @@ SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const L
 
   if (file_ != nullptr) stored_vote_ = file_->vote();
   if (stored_vote_.is_cast != 0 && !context_.is_log_only) context_.commit_limit = stored_vote_.first_unseen - 1;
-  update_bans();
-}
-
-void SkipAgreement::update_bans() {
-  if (!skips_.all.empty()) context_.sequencer.set_bans(bans_.handler_bans(context_.clock.wall_ns()));
 }
 
 /// The hard state that lists a snapshot must also have the effect of the skip and unban records before that snapshot.
@@ -101,8 +97,8 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
 
 bool SkipAgreement::is_voided_by_record(std::uint64_t batch) const {
   return std::ranges::any_of(skips_.record_batches, [batch](const auto& entry) {
-    const auto& [invocation, record_batch] = entry;
-    return invocation.batch <= batch && batch < record_batch;
+    const auto& [name, record_batch] = entry;
+    return name.first.batch <= batch && batch < record_batch;
   });
 }
 
@@ -110,14 +106,13 @@ bool SkipAgreement::follows_uncommitted_skip(std::uint64_t batch) const {
   return std::ranges::any_of(skips_.all, [&](const Skip& skip) {
     // A skip up to the start is not part of this member's state if the cluster has opposed it.
     const bool is_applied = start_batch_ < skip.invocation.batch && skip.invocation.batch <= batch;
-    return is_applied && !skip.is_of_handler() && !skips_.record_batches.contains(skip.invocation);
+    return is_applied && skip.is_by_operator() && !skips_.record_batches.contains({skip.invocation, skip.delivery});
   });
 }
 
 // Votes.
 
 void SkipAgreement::poll_votes() {
-  update_bans();
   update_hard_state();
   if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   if (file_ == nullptr) return;
@@ -161,11 +156,12 @@ SkipVote SkipAgreement::own_vote() const {
                 .is_halted = halt_.has_value()};
   if (!halt_ || reopen_at_ms_ != UINT64_MAX) return vote;
   if (request_ && request_->id == halt_->invocation.id) {
-    vote.proposal = halted_invocation();
-  } else if (proposal_.is_valid()) {
-    vote.proposal = proposal_;
-    vote.proposal.time_ns = context_.clock.wall_ns();  // Cluster time stands still without a leader.
+    vote.proposal = choice_.by_operator();
+  } else if (choice_.obstacle.empty()) {
+    vote.proposal = choice_.skip;
   }
+  // Cluster time stands still without a leader.
+  if (!vote.proposal.has_only_id()) vote.proposal.time_ns = context_.clock.wall_ns();
   return vote;
 }
 
@@ -190,7 +186,7 @@ void SkipAgreement::count_votes() {
   if (std::ranges::all_of(votes, &SkipVote::is_cast)) return end_round(decision);
   if (stored_vote_.is_cast != 0) return;
   // While the other members can go on, a crash may be the fault of one host.
-  const bool is_due = !decision.empty() && (!decision.front().is_of_handler() || !has_working_majority());
+  const bool is_due = !decision.empty() && (decision.front().is_by_operator() || !has_working_majority());
   if (!is_due && std::ranges::none_of(votes, &SkipVote::is_cast)) return;
   SkipVote vote = own_vote();
   vote.is_cast = 1;
@@ -229,7 +225,7 @@ void SkipAgreement::adopt(const Skip& skip) {
       skip.invocation.text());
   skips_.all.push_back(skip);
   for (const consensus::NodeId peer : context_.peers.connected())
-    context_.peers.send(peer, PeerFrameKind::skip, object_bytes(skip));
+    context_.peers.send(peer, PeerFrameKind::skip, skip.bytes());
   schedule_reopening();
 }
 
@@ -248,7 +244,7 @@ void SkipAgreement::send_votes() {
 
 void SkipAgreement::on_connected(consensus::NodeId peer) {
   votes_.erase(peer);
-  for (const Skip& skip : skips_.all) context_.peers.send(peer, PeerFrameKind::skip, object_bytes(skip));
+  for (const Skip& skip : skips_.all) context_.peers.send(peer, PeerFrameKind::skip, skip.bytes());
   next_send_ms_ = 0;
 }
 
@@ -275,7 +271,7 @@ bool SkipAgreement::is_known(const Skip& skip) const {
 
 // The operator's requests.
 
-std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool is_confirmed) {
+std::future<Result<Skip>> SkipAgreement::request(const InvocationId& id, bool is_confirmed) {
   Request request{id, is_confirmed};
   auto outcome = request.outcome.get_future();
   const std::lock_guard guard(mutex_);
@@ -302,10 +298,19 @@ void SkipAgreement::serve_request() {
   is_busy_.store(false, std::memory_order_relaxed);
 }
 
+/// An earlier skip may have renumbered the batch, and may then have the same ID as the present crash.
+const Skip* SkipAgreement::find_decided(const InvocationId& id) const {
+  const bool is_halted_there = halt_ && halt_->invocation.id == id;
+  const auto found = std::ranges::find_if(skips_.all, [&](const Skip& skip) {
+    return is_halted_there ? skip.names(id, halt_->delivery) : skip.invocation == id;
+  });
+  return found == skips_.all.end() ? nullptr : &*found;
+}
+
 /// Returns nullopt while the request must wait for the other members.
-std::optional<Result<void>> SkipAgreement::try_request(const Request& request) {
+std::optional<Result<Skip>> SkipAgreement::try_request(const Request& request) {
   const InvocationId& id = request.id;
-  if (std::ranges::count(skips_.all, id, &Skip::invocation) != 0) return Result<void>{};
+  if (const Skip* const decided = find_decided(id)) return *decided;
   if (!halt_ || halt_->invocation.id != id)
     return fail(ErrorCode::usage,
                 fmt::format("no crash is recorded for invocation {}; {}", id.text(),
@@ -316,6 +321,7 @@ std::optional<Result<void>> SkipAgreement::try_request(const Request& request) {
   std::vector<std::string> silent;
   std::vector<std::string> unsure;
   std::size_t voters = 0;
+  std::uint64_t last_index = 0;
   for (const consensus::Member& member : members) {
     const auto vote = vote_of(member.id);
     const std::string name = fmt::format("node {}", member.id);
@@ -330,14 +336,19 @@ std::optional<Result<void>> SkipAgreement::try_request(const Request& request) {
                               id.text(), name));
     if (vote->first_unseen > id.batch || vote->membership_index >= id.batch) unsure.push_back(name);
     voters += member.role == consensus::MemberRole::voter ? 1 : 0;
+    last_index = std::max(last_index, vote->last_index);
   }
   if (may_wait && (!silent.empty() || !request.is_confirmed)) return std::nullopt;
   if (2 * voters <= consensus::voter_count(members))
     return fail(ErrorCode::incomplete,
                 fmt::format("{} did not reply; start at least a majority of the voters", join(silent, " and ")));
   if (request.is_confirmed) {
-    end_round({halted_invocation()});
-    return Result<void>{};
+    Skip skip = choice_.by_operator();
+    if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
+    skip.extend_to(last_index);
+    if (!unsure.empty()) skip.narrow();
+    end_round({skip});
+    return skip;
   }
   if (!silent.empty())
     return fail(ErrorCode::incomplete,

@@ -30,8 +30,9 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_record.hpp"
-#include "runtime/crash/request_bans.hpp"
+#include "runtime/crash/skip_policy.hpp"
 
 namespace lockstep::cluster {
 
@@ -42,16 +43,17 @@ class SkipAgreement {
     Skips skips = {};
     std::uint64_t start_batch = 0;   ///< This process has replayed the journal after this batch.
     std::optional<Crash> halt = {};  ///< The crash that has halted this member.
-    Skip proposal = {};              ///< Valid if this member may skip the handler of that crash by itself.
+    SkipChoice choice = {};          ///< What would remove the cause of that crash.
     bool is_automatic = false;
-    const RequestBans* bans = &RequestBans::none();  ///< The sequencer journals its handler bans.
   };
 
-  SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, Options options);
+  SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, const Bans& bans,
+                Options options);
 
   /// Asks to skip the invocation at which this member has halted. Without `is_confirmed`, all members must vote that
   /// they have released nothing of its batch. With it, a majority must be connected, and none may have executed it.
-  [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool is_confirmed);
+  /// If a connected member may have released the batch, the skip covers only the invocation.
+  [[nodiscard]] std::future<Result<Skip>> request(const InvocationId& id, bool is_confirmed);
 
   /// On a leader, appends the skip records that the log lacks. Call before the sequencer takes requests. Returns the
   /// number of batches appended.
@@ -81,7 +83,7 @@ class SkipAgreement {
   struct Request {
     InvocationId id;
     bool is_confirmed = false;
-    std::promise<Result<void>> outcome = {};
+    std::promise<Result<Skip>> outcome = {};
     std::uint64_t deadline_ms = 0;
   };
 
@@ -97,23 +99,22 @@ class SkipAgreement {
   void adopt(const Skip& skip);
   void schedule_reopening();
   void send_votes();
-  void update_bans();
   void update_hard_state();
 
   void serve_request();
-  [[nodiscard]] std::optional<Result<void>> try_request(const Request& request);
-  [[nodiscard]] Skip halted_invocation() const { return {halt_->invocation.id, halt_->chain}; }
+  [[nodiscard]] std::optional<Result<Skip>> try_request(const Request& request);
+  [[nodiscard]] const Skip* find_decided(const InvocationId& id) const;
   [[nodiscard]] bool is_known(const Skip& skip) const;
 
   Context& context_;
   const PeerRoster& roster_;
   const LossDetector& losses_;
   CrashFile* file_;
-  const RequestBans& bans_;
+  const Bans& bans_;
   Skips skips_;
   std::uint64_t start_batch_;
   std::optional<Crash> halt_;
-  Skip proposal_;
+  SkipChoice choice_;
   bool is_automatic_;
 
   SkipVote stored_vote_;

@@ -53,6 +53,7 @@ enum class Condition : std::uint8_t {
   stopped_link,
   stuck,
   lost_messages,
+  wide_ban,
   skipped,
   banned,
   memory_fault,

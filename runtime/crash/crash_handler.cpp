@@ -25,6 +25,7 @@
 #include "base/text.hpp"
 #include "lockstep/detail/found_entries.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
+#include "runtime/crash/skip_policy.hpp"
 
 namespace lockstep {
 
@@ -369,15 +370,22 @@ void on_quick_exit() {
 
 }  // namespace
 
+std::uint64_t delivery_digest(const Delivery& delivery) {
+  const std::uint64_t parts[] = {delivery.target.type, delivery.target.key, delivery.message_type, delivery.sender.type,
+                                 delivery.sender.key,  delivery.cause_seq,  delivery.request,      kind_of(delivery)};
+  return xxh3_64(std::as_bytes(std::span(parts))) | 1U;
+}
+
 Crash record_crash(CrashContext& context) {
   Crash crash{.invocation = context.marker->invocation};
   const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
   if (delivery != nullptr) {
     if (delivery->requester.is_none()) crash.invocation.cause_seq = 0;
     if (delivery->target.key == crash.invocation.key) crash.string_key = delivery->target.string_key;
-    const bool is_handlers_fault = !context.marker->is_paused() && !context.has_wrong_object;
-    crash.notifies_sender = notifies_sender(*delivery) && is_handlers_fault ? 1 : 0;
+    crash.delivery = delivery_digest(*delivery);
+    crash.delivery_kind = kind_of(*delivery);
   }
+  crash.is_in_rebuild = context.marker->is_paused() || context.has_wrong_object ? 1 : 0;
   if (context.file != nullptr && crash.invocation.id.is_valid()) {
     crash.chain = context.batch->chain;
     context.file->store_crash(crash);
@@ -474,10 +482,10 @@ std::string describe_skip(const Application& application, const Skip& skip, bool
         fmt::to_string(describe_invocation(application, save, has_key)), skip.invocation.batch, skip.last_batch);
   }
   return fmt::format(
-      "invocation {} ({} to {}{}) crashed the program, so that handler was skipped in batches {} to {}; fix the "
-      "handler",
+      "invocation {} ({} to {}{}) crashed the program, and was skipped; in batches {} to {}, the skip {}; fix "
+      "the handler",
       skip.invocation.text(), application.message_name(skip.message_type), actor != nullptr ? actor->name : "?",
-      has_key ? fmt::format("/{}", skip.key) : "", skip.invocation.batch, skip.last_batch);
+      has_key ? fmt::format("/{}", skip.key) : "", skip.invocation.batch, skip.last_batch, effect_of(skip));
 }
 
 }  // namespace lockstep

@@ -56,10 +56,22 @@ struct CrashContext {
 /// Set while this thread runs user code.
 inline constinit thread_local CrashContext* active_crash_context = nullptr;
 
+/// Returns one of the delivery_kinds.
+[[nodiscard]] inline std::uint8_t kind_of(const Delivery& delivery) {
+  if (delivery.is_outcome()) return delivery_kinds::outcome;
+  if (delivery.is_timer() || delivery.is_upgrade()) return delivery_kinds::timer;
+  if (delivery.sender.type == 0) return delivery_kinds::request;
+  return delivery.role == MessageRole::call ? delivery_kinds::call : delivery_kinds::send;
+}
+
 /// Returns true for a request or a call. Only their senders are told if the handler fails.
 [[nodiscard]] inline bool notifies_sender(const Delivery& delivery) {
-  return delivery.sender.type == 0 || delivery.role == MessageRole::call;
+  return (kind_of(delivery) & (delivery_kinds::request | delivery_kinds::call)) != 0;
 }
+
+/// Identifies a message by its sender, receiver and cause, none of which a skip changes. Never returns 0. Does not read
+/// the payload, which a crashed handler may have overwritten.
+[[nodiscard]] std::uint64_t delivery_digest(const Delivery& delivery);
 
 /// Blames the running handler for a crash, and stores that crash. Safe in a signal handler.
 Crash record_crash(CrashContext& context);
@@ -93,7 +105,7 @@ PreparedThread prepare_thread_for_crashes();
 [[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
                                                      bool shows_key = true, const StringKey& string_key = {});
 
-/// Returns the alert for the skip of a handler.
+/// Returns the alert for a skip.
 [[nodiscard]] std::string describe_skip(const Application& application, const Skip& skip, bool shows_key);
 
 }  // namespace lockstep

@@ -21,6 +21,33 @@ Result<bool> has_crash_file(Disk& disk, const std::string& directory) {
   return std::ranges::count(names, CrashFile::file_name) != 0;
 }
 
+/// Returns what a skip covers in each of its batches. Members may have crashed in different invocations of it.
+std::tuple<SkipScope, InvocationId, Skip::Request, HandlerBan> subject_of(const Skip& skip) {
+  const SkipScope scope = skip.scope();
+  if (scope == SkipScope::invocation) return {scope, skip.invocation, {}, {}};
+  if (scope == SkipScope::requests) return {scope, {}, skip.request, {}};
+  if (scope == SkipScope::user_requests) return {scope, {}, {skip.request.actor_type, skip.request.message_type}, {}};
+  return {scope, {}, {}, scope == SkipScope::saves ? HandlerBan{skip.actor_type} : skip.handler()};
+}
+
+/// Reads a record of lockstep 0.6, whose Crash and Skip lack their last fields.
+std::optional<CrashRecord> decode_version_1(std::span<const std::byte> stored) {
+  constexpr std::size_t crash_end = offsetof(CrashRecord, crash) + offsetof(Crash, delivery);
+  constexpr std::size_t proposal_end = offsetof(SkipVote, proposal) + offsetof(Skip, delivery);
+  constexpr std::size_t flag_bytes = sizeof(SkipVote) - offsetof(SkipVote, is_cast);
+  stored = stored.first(crash_end + proposal_end + flag_bytes);
+
+  CrashRecord record;
+  auto* const vote = reinterpret_cast<std::byte*>(&record.vote);
+  std::memcpy(static_cast<void*>(&record), stored.data(), crash_end);
+  std::memcpy(vote, &stored[crash_end], proposal_end);
+  std::memcpy(vote + offsetof(SkipVote, is_cast), &stored[crash_end + proposal_end], flag_bytes);
+  if (record.version != 1 || record.checksum != xxh3_64(stored.subspan(sizeof record.checksum))) return std::nullopt;
+
+  record.version = CrashRecord{}.version;
+  return record;
+}
+
 }  // namespace
 
 std::vector<Skip> decide_skips(std::span<const SkipVote> votes) {
@@ -31,23 +58,21 @@ std::vector<Skip> decide_skips(std::span<const SkipVote> votes) {
     first_unseen = std::max({first_unseen, vote.first_unseen, vote.membership_index + 1});
     last_index = std::max(last_index, vote.last_index);
   }
-  std::vector<Skip> by_operator;
-  std::vector<Skip> of_handlers;
-  for (const SkipVote& vote : votes) {
-    const Skip& skip = vote.proposal;
-    if (!skip.is_valid() || skip.invocation.batch < first_unseen) continue;
-    (skip.is_of_handler() ? of_handlers : by_operator).push_back(skip);
-  }
-  // Skipping a handler renumbers the invocations, so it cannot be combined with an operator's skip.
-  if (!by_operator.empty() || !std::ranges::all_of(votes, &SkipVote::is_automatic)) return by_operator;
 
-  const auto handler_of = [](const Skip& skip) { return std::pair(skip.actor_type, skip.message_type); };
-  std::ranges::sort(of_handlers, {}, [&](const Skip& skip) {
-    return std::tuple(handler_of(skip), skip.invocation, xxh3_64(object_bytes(skip)));
-  });
-  of_handlers.erase(std::ranges::unique(of_handlers, {}, handler_of).begin(), of_handlers.end());
-  for (Skip& skip : of_handlers) skip.last_batch = std::max(skip.last_batch, last_index);
-  return of_handlers;
+  std::vector<Skip> skips;
+  for (const SkipVote& vote : votes)
+    if (vote.proposal.is_valid() && vote.proposal.invocation.batch >= first_unseen) skips.push_back(vote.proposal);
+
+  // An operator's skip may have only its ID, which another skip would renumber.
+  const bool needs_operator =
+      std::ranges::any_of(skips, &Skip::is_by_operator) || !std::ranges::all_of(votes, &SkipVote::is_automatic);
+  if (needs_operator) std::erase_if(skips, [](const Skip& skip) { return !skip.is_by_operator(); });
+
+  std::ranges::sort(
+      skips, {}, [](const Skip& skip) { return std::tuple(subject_of(skip), skip.invocation, xxh3_64(skip.bytes())); });
+  skips.erase(std::ranges::unique(skips, {}, subject_of).begin(), skips.end());
+  for (Skip& skip : skips) skip.extend_to(last_index);
+  return skips;
 }
 
 class CrashFile::Lock {
@@ -72,6 +97,7 @@ Result<CrashRecord> CrashFile::read(Disk& disk, const std::string& directory) {
   const CrashRecord empty;
   if (record.checksum == checksum_of(record) && record.magic == empty.magic && record.version == empty.version)
     return record;
+  if (const auto converted = decode_version_1(object_bytes(record))) return *converted;
   if (record.checksum != 0) log(LogLevel::warning, "node", "{} is corrupt; ignoring the crash that it records", path);
   return empty;
 }
@@ -108,6 +134,7 @@ CrashFile::CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, cons
       file_(std::move(file)),
       conditions_(start.conditions),
       awaits_journal_(start.awaits_journal),
+      build_(start.build),
       record_(record),
       unseen_by_file_(record.first_unseen) {}
 
@@ -144,6 +171,7 @@ void CrashFile::store_crash(const Crash& crash) {
   }
   stored = crash;
   stored.count = count;
+  stored.build = build_;
   record_.conditions = conditions_;
   record_.first_unseen = unseen_after(is_serving_ ? std::max(released, finished) : 0);
   static_cast<void>(store());  // Without the record, the next process has no evidence.

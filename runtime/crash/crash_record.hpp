@@ -18,7 +18,7 @@
 /// Without either source, the node assumes that it has released every batch.
 ///
 /// The record is the first sector of one 4096-byte block, which is overwritten in place. An update is therefore atomic,
-/// and needs neither free space nor memory. A record with a wrong checksum or version counts as empty.
+/// and needs neither free space nor memory. A record with a wrong checksum or an unknown version counts as empty.
 
 #include <atomic>
 #include <cstddef>
@@ -44,19 +44,24 @@ namespace lockstep {
 /// The first unseen batch of a node that has no evidence.
 inline constexpr std::uint64_t no_unseen_batch = UINT64_MAX;
 
+using BuildDigest = decltype(Skip::build);
+
 struct Crash {
   InvocationInfo invocation = {};
-  Digest chain = {};          ///< Of the invocation's batch.
-  StringKey string_key = {};  ///< Of the invocation's actor.
-  /// 1 for a request or a call, whose sender would be told of a skip. 0 if a rebuild may have caused the crash.
-  std::uint32_t notifies_sender = 0;
+  Digest chain = {};               ///< Of the invocation's batch.
+  StringKey string_key = {};       ///< Of the invocation's actor.
+  std::uint8_t delivery_kind = 0;  ///< See Skip, as for `delivery` and `build`.
+  std::uint8_t is_in_rebuild = 0;  ///< 1 if the rebuild of a hosted object may have caused the crash.
+  std::uint8_t zero[2] = {};
   /// The number of processes in a row that crashed before they had finished the batch of the previous crash.
   std::uint32_t count = 0;
+  std::uint64_t delivery = 0;  ///< 0 if lockstep 0.6 has recorded the crash.
+  BuildDigest build = {};
 
   /// Returns true if the node must not run the batch again. The first crash may have had a passing cause.
   [[nodiscard]] bool halts() const { return count >= 2; }
 };
-static_assert(sizeof(Crash) == 136 && offsetof(Crash, chain) == 48 && offsetof(Crash, notifies_sender) == 128);
+static_assert(sizeof(Crash) == 160 && offsetof(Crash, chain) == 48 && offsetof(Crash, delivery) == 136);
 
 /// A member's answer to the question of what to skip (runtime/cluster/skip_agreement.hpp). It is also a peer frame.
 struct SkipVote {
@@ -73,7 +78,7 @@ struct SkipVote {
   std::uint8_t is_halted = 0;
   std::uint8_t zero[4] = {};
 };
-static_assert(sizeof(SkipVote) == 144 && offsetof(SkipVote, proposal) == 40 && offsetof(SkipVote, is_cast) == 136);
+static_assert(sizeof(SkipVote) == 160 && offsetof(SkipVote, proposal) == 40 && offsetof(SkipVote, is_cast) == 152);
 
 /// Returns the skips that follow from the votes of all members. The order of the votes does not matter.
 [[nodiscard]] std::vector<Skip> decide_skips(std::span<const SkipVote> votes);
@@ -81,13 +86,13 @@ static_assert(sizeof(SkipVote) == 144 && offsetof(SkipVote, proposal) == 40 && o
 struct CrashRecord {
   std::uint64_t checksum = 0;  ///< XXH3-64 of the other fields.
   std::uint64_t magic = lockstep::magic("LKSTCRSH");
-  std::uint64_t version = 1;
+  std::uint64_t version = 2;
   std::uint64_t first_unseen = no_unseen_batch;
   std::uint64_t conditions = 0;  ///< See CrashFile::Start.
   Crash crash = {};
   SkipVote vote = {};  ///< Unless it is cast, only its round is used.
 };
-static_assert(sizeof(CrashRecord) == 320 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, vote) == 176);
+static_assert(sizeof(CrashRecord) == 360 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, vote) == 200);
 
 /// Thread-safe. The functions that return a Result block until the record is durable.
 class CrashFile {
@@ -107,6 +112,7 @@ class CrashFile {
     /// Set for a standalone node, which has no votes to keep and never sees a batch again that its journal has lost.
     std::optional<std::uint64_t> journal_end = {};
     bool awaits_journal = false;  ///< Set if the node acknowledges batches that are only in its memory.
+    BuildDigest build = {};
   };
   /// Opens or creates the file. `disk` must allow blocking calls on any thread, and must outlive the result.
   [[nodiscard]] static Result<std::unique_ptr<CrashFile>> open(Disk& disk, const std::string& directory,
@@ -157,6 +163,7 @@ class CrashFile {
   OwnedFile file_;
   const std::uint64_t conditions_;
   const bool awaits_journal_;
+  const BuildDigest build_;
   ReleaseGate* gate_ = nullptr;
   std::function<bool()> are_files_gone_;
 

@@ -3,10 +3,12 @@
 
 #include <doctest/doctest.h>
 
+#include <fstream>
+#include <sstream>
+
 #include "base/testing/results.hpp"
 #include "journal/testing/golden.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/crash/request_bans.hpp"
 
 namespace lockstep::crash_record_test {
 
@@ -129,6 +131,24 @@ TEST_CASE("the crash record matches its golden file, and a corrupt one counts as
   CHECK(CrashFile::read(disk, "/d")->first_unseen == no_unseen_batch);
 }
 
+TEST_CASE("the crash record of lockstep 0.6 keeps its evidence and its vote") {
+  MemoryDisk disk;
+  REQUIRE(disk.make_directory("/d"));
+  const auto file = must(OwnedFile::open(disk, "/d/crashrecord", OpenMode::append));
+  std::ostringstream text;
+  text << std::ifstream("runtime/crash/golden/crash_record_1.hex").rdbuf();
+  REQUIRE(disk.write(file.id(), 0, undump(text.str())));
+
+  const CrashRecord record = must(CrashFile::read(disk, "/d"));
+  CHECK(record.first_unseen == 5);
+  CHECK(record.crash.string_key.view() == "AAPL");
+  CHECK(record.crash.count == 1);
+  CHECK(record.crash.delivery == 0);
+  CHECK(record.vote.last_index == 6);
+  CHECK(record.vote.proposal == Skip{{5, 0, 1}});
+  CHECK((record.vote.is_cast == 1 && record.vote.is_halted == 1));
+}
+
 TEST_CASE("the decision skips each proposed handler once, up to the end of the longest log") {
   const auto handler = [](std::uint64_t batch, std::uint32_t message_type) {
     return Skip{.invocation = {batch, 0, 1}, .last_batch = batch, .actor_type = 1, .message_type = message_type};
@@ -144,6 +164,23 @@ TEST_CASE("the decision skips each proposed handler once, up to the end of the l
   SUBCASE("two handlers") {
     votes[2].proposal = handler(15, 8);
     expected.push_back(handler(15, 8));
+  }
+  SUBCASE("two principals") {
+    for (std::uint64_t i = 0; i < 3; ++i) {
+      votes[i].proposal = handler(10 + i, 7);
+      votes[i].proposal.stated_scope = SkipScope::requests;
+      votes[i].proposal.request = {1, 7, i / 2};
+    }
+    expected = {votes[0].proposal, votes[2].proposal};
+    for (Skip& skip : expected) skip.last_batch = 15;
+  }
+  SUBCASE("an operator asks to reject a principal's requests") {
+    votes[2].proposal = handler(11, 7);
+    votes[2].proposal.stated_scope = SkipScope::requests;
+    votes[2].proposal.has_operator = 1;
+    votes[2].is_automatic = 0;
+    expected = {votes[2].proposal};
+    expected[0].last_batch = 15;
   }
   SUBCASE("a member has released the first batch") {
     votes[2].first_unseen = 11;
@@ -168,47 +205,6 @@ TEST_CASE("the decision skips each proposed handler once, up to the end of the l
   CHECK(decide_skips(votes) == expected);
   std::ranges::reverse(votes);
   CHECK(decide_skips(votes) == expected);
-}
-
-TEST_CASE("a ban covers one type of request from one principal, for a period that doubles") {
-  constexpr std::int64_t period_ns = RequestBans::first_period_ns;
-  RequestBans bans;
-  CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, 0));
-  CHECK_FALSE(bans.ban(Skip::Request{1, 2, 7}, {}, 1));
-  CHECK(bans.rejects({1, 2, 7}, period_ns - 1));
-  CHECK_FALSE(bans.rejects({1, 2, 8}, 0));
-  CHECK_FALSE(bans.rejects({1, 9, 7}, 0));
-  CHECK_FALSE(bans.rejects({1, 2, 7}, period_ns));
-  CHECK_FALSE(bans.has_bans(period_ns));
-  CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, period_ns));
-  CHECK(bans.rejects({1, 2, 7}, 3 * period_ns - 1));
-  for (std::int64_t hour = 1; hour < 100; ++hour)
-    CHECK(bans.ban(Skip::Request{1, 2, 7}, {}, hour * RequestBans::longest_period_ns));
-}
-
-TEST_CASE("a ban widens from the client to the actor and the type, and only if the narrower one has not helped") {
-  constexpr std::int64_t period_ns = RequestBans::first_period_ns;
-  std::vector<Skip> skips;
-  const auto crash = [&](std::uint64_t principal, std::uint64_t key, std::int64_t read_at_ns = 0) {
-    skips.push_back({.invocation = {skips.size() + 1, 0, 1},
-                     .actor_type = 5,
-                     .message_type = 6,
-                     .key = key,
-                     .request = {5, 6, principal}});
-    RequestBans bans;
-    bans.ban_after(skips, 0);
-    CHECK(bans.rejects({5, 6, 1}, 0));
-    CHECK_FALSE(bans.rejects({5, 6, 2}, 0));
-    return bans.handler_bans(read_at_ns);
-  };
-  const std::vector<HandlerBan> of_actor{{5, 6, 7, 7}};
-  CHECK(crash(1, 7).empty());
-  CHECK(crash(1, 8).empty());
-  CHECK(crash(2, 7) == of_actor);
-  CHECK(crash(3, 7, 2 * period_ns - 1) == of_actor);
-  CHECK(crash(3, 8, period_ns) == of_actor);
-  CHECK(crash(3, 9).front() == HandlerBan{5, 6});
-  CHECK(crash(3, 9, 2 * period_ns).empty());
 }
 
 }  // namespace lockstep::crash_record_test

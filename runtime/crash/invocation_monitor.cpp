@@ -7,7 +7,6 @@
 
 #include <cstdlib>
 #include <cstring>
-#include <ctime>
 #include <utility>
 
 #include "base/log.hpp"
@@ -16,15 +15,35 @@
 namespace lockstep {
 namespace {
 
-/// Returns monotonic time with a resolution of a few milliseconds. It is cheap enough to read for every query.
-std::int64_t coarse_now_ns() {
-  timespec now{};
-  clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
-  return now.tv_sec * 1'000'000'000 + now.tv_nsec;
+QueryBans::Source source_of_query(const Delivery& query, const Handler& handler) {
+  return {query.target.type * 31 + handler.message_type, query.requester.bits(), query.principal};
 }
 
-QueryBans::Source source_of_query(const Address& actor, const Handler& handler, std::uint64_t connection) {
-  return {actor.type * 31 + handler.message_type, connection};
+bool ban_covers(const HandlerBan& ban, const Delivery& delivery) {
+  return (ban.kinds & kind_of(delivery)) != 0 && delivery.target.type == ban.actor_type &&
+         delivery.message_type == ban.message_type && ban.first_key <= delivery.target.key &&
+         delivery.target.key <= ban.last_key;
+}
+
+bool skip_covers(const Skip& skip, const InvocationId& id, const Delivery& delivery) {
+  const bool has_type = kind_of(delivery) == delivery_kinds::request &&
+                        delivery.target.type == skip.request.actor_type &&
+                        delivery.message_type == skip.request.message_type;
+  switch (skip.scope()) {
+    case SkipScope::invocation:
+      return skip.invocation == id && skip.names(id, delivery_digest(delivery));
+    case SkipScope::requests:
+      return has_type && delivery.principal == skip.request.principal;
+    case SkipScope::user_requests:
+      return has_type && is_user(delivery.principal);
+    case SkipScope::actor:
+    case SkipScope::all_actors:
+      return ban_covers(skip.handler(), delivery);
+    case SkipScope::unstated:
+    case SkipScope::saves:
+      break;
+  }
+  return false;
 }
 
 }  // namespace
@@ -48,24 +67,32 @@ void InvocationMonitor::select_skips() {
   const std::uint64_t batch = context_.batch->index;
   std::erase_if(options_.skips, [&](const Skip& skip) { return skip.end_batch() < batch; });
   batch_skips_.clear();
-  for (const Skip& skip : options_.skips)
-    if (skip.overlaps(batch, batch)) batch_skips_.push_back(skip);
-  bans_ = {};
+  for (const Skip& skip : options_.skips) {
+    // The invocation may exist only if the request that led to it runs.
+    const bool is_lifted = skip.invocation == options_.unskip && skip.stated_scope != SkipScope::unstated;
+    if (skip.overlaps(batch, batch) && !is_lifted) batch_skips_.push_back(skip);
+  }
+  bans_.clear();
   batch_has_skips_ = !batch_skips_.empty();
 }
 
+void InvocationMonitor::set_bans(const RecordView& record) {
+  HandlerBan::decode_all(record.header->key, record.payload, bans_);
+  batch_has_skips_ = true;
+}
+
 bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& delivery) const {
-  const auto matches = [&](const Skip& skip) {
-    if (!skip.is_of_handler()) return skip.invocation == id;
-    return notifies_sender(delivery) && delivery.target.type == skip.actor_type &&
-           delivery.message_type == skip.message_type;
-  };
-  const auto is_banned = [&](const HandlerBan& ban) {
-    return notifies_sender(delivery) && delivery.target.type == ban.actor_type &&
-           delivery.message_type == ban.message_type && ban.first_key <= delivery.target.key &&
-           delivery.target.key <= ban.last_key;
-  };
-  return id != options_.unskip && (std::ranges::any_of(batch_skips_, matches) || std::ranges::any_of(bans_, is_banned));
+  if (id == options_.unskip) return false;
+  return std::ranges::any_of(batch_skips_, [&](const Skip& skip) { return skip_covers(skip, id, delivery); }) ||
+         std::ranges::any_of(bans_, [&](const HandlerBan& ban) { return ban_covers(ban, delivery); });
+}
+
+bool InvocationMonitor::has_crashed(const InvocationId& id, const Delivery& delivery) const {
+  return id != options_.unskip && std::ranges::any_of(batch_skips_, [&](const Skip& skip) {
+           // A skip of more than one invocation may have renumbered its own.
+           const bool is_named = skip.scope() == SkipScope::invocation || skip.delivery == delivery_digest(delivery);
+           return is_named && skip_covers(skip, id, delivery);
+         });
 }
 
 bool InvocationMonitor::skips_saves() const {
@@ -80,7 +107,7 @@ void InvocationMonitor::measure_heap() {
 /// Measuring the heap is slow, so it is done only in the batches that follow a trap. Any other trap is assumed to leak
 /// the average, or the size of its message.
 void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::optional<Skip::Request>& request) {
-  if (options_.request_bans == nullptr) return;
+  if (options_.bans == nullptr) return;
   const std::int64_t now_bytes = allocated_heap_bytes();
   std::int64_t leaked = std::max(std::ssize(delivery.payload), measured_leak_bytes_ / std::max(measured_leaks_, 1L));
   if (heap_bytes_) {
@@ -90,14 +117,13 @@ void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::opti
   }
   heap_bytes_ = now_bytes;
   measured_batches_ = 64;
-  if (!options_.request_bans->add_leak(leaked) || !request ||
-      !options_.request_bans->ban(*request, current().id, delivery.stamp_ns))
+  if (!options_.bans->add_leak(leaked) || !request ||
+      !options_.bans->ban(*request, Bans::Cause::leak, current().id, delivery.stamp_ns))
     return;
   log(LogLevel::error, "executor",
       "handlers have leaked over {} MiB in null dereferences and failed assertions; rejecting {} from principal {} for "
       "a while; fix the handler",
-      RequestBans::leak_limit_bytes >> 20, context_.application->message_name(request->message_type),
-      request->principal);
+      Bans::leak_limit_bytes >> 20, context_.application->message_name(request->message_type), request->principal);
 }
 
 void InvocationMonitor::pause() {
@@ -124,10 +150,10 @@ void InvocationMonitor::shift_baselines(std::int64_t sign) {
   paused_resident_bytes_ += sign * resident_bytes();
 }
 
-void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
+void InvocationMonitor::run_query(const QueryCall& call, const Delivery& query) {
   if (options_.query_bans == nullptr)
     return static_cast<void>(run_with_landing([&] { call.handler.reply(call.root, call.payload, call.context); }));
-  const QueryBans::Source source = source_of_query(call.context.self(), call.handler, connection);
+  const QueryBans::Source source = source_of_query(query, call.handler);
   const std::int64_t started_ns = coarse_now_ns();
   const bool is_suspect = options_.query_bans->may_have_failed(source.handler);
   const std::optional<TimeLimit> limit = is_suspect ? options_.query_bans->admit(source, started_ns) : TimeLimit::query;
@@ -146,7 +172,7 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
 void InvocationMonitor::charge_query(const Delivery& query, const Handler& handler,
                                      const QueryBans::Failure& rebuild) const {
   if (options_.query_bans == nullptr) return;
-  const QueryBans::Source source = source_of_query(query.target, handler, query.requester.bits());
+  const QueryBans::Source source = source_of_query(query, handler);
   if (options_.query_bans->note_failure(source, rebuild, coarse_now_ns()) != QueryBans::Report::disabled) return;
   log(LogLevel::error, "executor",
       "the query {} is suspended until the node restarts, because the hosted objects that it interrupts leak memory",

@@ -11,10 +11,11 @@
 #include <vector>
 
 #include "base/descriptor.hpp"
+#include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_bans.hpp"
-#include "runtime/crash/request_bans.hpp"
 
 namespace lockstep {
 
@@ -26,11 +27,11 @@ class InvocationMonitor {
   /// The targets of the pointers must outlive the monitor.
   struct Options {
     std::vector<Skip> skips = {};
-    InvocationId unskip = {};             ///< Runs although a skip covers it, for a debugger.
-    CrashMarker* marker = nullptr;        ///< Shows the running handler to the watchdog and to the next process.
-    CrashFile* file = nullptr;            ///< If null, a crash is only logged.
-    QueryBans* query_bans = nullptr;      ///< If null, a query has no time limit and its crash ends the process.
-    RequestBans* request_bans = nullptr;  ///< If null, nothing bounds the memory that traps leak.
+    InvocationId unskip = {};         ///< Runs as if it had not been skipped, for a debugger.
+    CrashMarker* marker = nullptr;    ///< Shows the running handler to the watchdog and to the next process.
+    CrashFile* file = nullptr;        ///< If null, a crash is only logged.
+    QueryBans* query_bans = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
+    Bans* bans = nullptr;             ///< If null, nothing bounds the memory that traps leak.
   };
 
   /// `delivery` is the variable that points to the message of the running handler.
@@ -54,10 +55,7 @@ class InvocationMonitor {
 
   [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
   /// Applies the batch_limits record of the current batch.
-  void set_bans(std::span<const HandlerBan> bans) {
-    bans_ = bans;
-    batch_has_skips_ = true;
-  }
+  void set_bans(const RecordView& record);
   /// Skips an invocation of the current batch. Only a DeliveryObserver may call this.
   void add_skip(const InvocationId& id) {
     batch_skips_.push_back({id});
@@ -66,6 +64,8 @@ class InvocationMonitor {
   [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) const {
     return batch_has_skips() && matches_skip(id, delivery);
   }
+  /// Returns true if the invocation is skipped because it has crashed itself, and not just because its handler has.
+  [[nodiscard]] bool has_crashed(const InvocationId& id, const Delivery& delivery) const;
   /// Returns true if the saves that the records of this batch demand must not run. One skip covers them all, because
   /// other actors are likely to crash too, and a skipped save loses nothing.
   [[nodiscard]] bool skips_saves() const;
@@ -115,7 +115,7 @@ class InvocationMonitor {
   };
   /// Runs a query handler. Traps if the handler crashes, times out or has been suspended after earlier failures. After
   /// a crash or timeout, the destructors of the handler's local variables do not run.
-  void run_query(const QueryCall& call, std::uint64_t connection);
+  void run_query(const QueryCall& call, const Delivery& query);
   /// Adds the cost of a rebuild to the failure of `query`, which has made it necessary.
   void charge_query(const Delivery& query, const Handler& handler, const QueryBans::Failure& rebuild) const;
 
@@ -132,8 +132,8 @@ class InvocationMonitor {
   Options options_;
   std::unique_ptr<CrashMarker> own_marker_;
   CrashMarker& marker_;
-  std::vector<Skip> batch_skips_;  // The skips that affect the current batch.
-  std::span<const HandlerBan> bans_;
+  std::vector<Skip> batch_skips_;           // The skips that affect the current batch.
+  std::vector<HandlerBan> bans_;            // Those of its batch_limits record.
   bool batch_has_skips_ = false;            // One of those two is not empty.
   int measured_batches_ = 0;                // The number of batches for which heap_bytes_ is still kept.
   std::optional<std::int64_t> heap_bytes_;  // At the start of the batch, or after its latest trap.

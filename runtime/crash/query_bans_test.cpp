@@ -39,4 +39,26 @@ TEST_CASE("a query handler that leaks too much memory stays suspended") {
   CHECK_FALSE(bans.admit({7, 2}, 1'000'000'000 * ms));
 }
 
+TEST_CASE("users who fail a query never restrict a service, and other users only as the last resort") {
+  for (const QueryBans::Failure failure : {QueryBans::Failure{.duration_ns = 1000 * ms},
+                                           {.duration_ns = 1000 * ms, .used_full_limit = true},
+                                           {.leaked_bytes = QueryBans::leak_limit_bytes}}) {
+    QueryBans bans;
+    const QueryBans::Source service{7, 1, 5};
+    const QueryBans::Source honest{7, 2, first_user};
+    bans.note_failure({7, 3, anonymous}, failure, 0);
+
+    for (Principal user = first_user + 1; user <= first_user + 20; ++user) {
+      CHECK(bans.admit(honest, 0) == TimeLimit::query);
+      CHECK_FALSE(bans.restricts_all_users(0));
+      for (int attempt = 0; attempt < 3; ++attempt) bans.note_failure({7, 3, user}, failure, 0);
+      CHECK(bans.admit({7, 4, user}, 0) != TimeLimit::query);
+    }
+
+    CHECK(bans.admit(honest, 0) != TimeLimit::query);
+    CHECK(bans.restricts_all_users(0));
+    CHECK(bans.admit(service, 0) == TimeLimit::query);
+  }
+}
+
 }  // namespace lockstep::query_bans_test

@@ -257,7 +257,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
                      .marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr,
                      .file = options.crash_file,
                      .query_bans = &query_bans_,
-                     .request_bans = options.perimeters != 0 ? &request_bans_ : nullptr};
+                     .bans = options.perimeters != 0 ? &bans_ : nullptr};
     if (options.capture.quota_bytes != 0) {
       captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.capture));
       parts.capture = captures_.back().get();
@@ -298,6 +298,13 @@ std::vector<Loss> Execution::losses() const {
     all.insert(all.end(), own.begin(), own.end());
   }
   return merge_losses(all);
+}
+
+std::vector<SkippedSend> Execution::skipped_sends() const {
+  std::vector<SkippedSend> all;
+  for (const auto& each : executors_)
+    std::ranges::move(each->host().lost_messages().skipped_sends(), std::back_inserter(all));
+  return all;
 }
 
 std::uint64_t Execution::lost_messages() const {

@@ -30,9 +30,9 @@
 #include "runtime/core/next_due.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/core/release_gate.hpp"
+#include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/crash/query_bans.hpp"
-#include "runtime/crash/request_bans.hpp"
 #include "runtime/executor/diagnostics/loss.hpp"
 #include "runtime/executor/executor_handle.hpp"
 #include "runtime/executor/host_handle.hpp"
@@ -49,6 +49,7 @@ class CrashFile;
 class MessageRings;
 class QueryRendezvous;
 class QueryServer;
+struct SkippedSend;
 
 /// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor after each
 /// batch so that its buffer can be reused. Single-threaded.
@@ -152,7 +153,7 @@ class Execution {
 
   [[nodiscard]] const Application& application() const { return application_; }
   [[nodiscard]] BatchPool& pool() { return pool_; }
-  [[nodiscard]] RequestBans& request_bans() { return request_bans_; }
+  [[nodiscard]] Bans& bans() { return bans_; }
   [[nodiscard]] const BlockedPrincipals& blocked() const;
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
@@ -171,12 +172,15 @@ class Execution {
   /// Returns the lost messages that no operator has dismissed, in the order of their first invocations. Each executor
   /// reports them as of the last batch that it has finished. Thread-safe.
   [[nodiscard]] std::vector<Loss> losses() const;
+  /// Returns the latest of the lost messages that this process has skipped. Thread-safe.
+  [[nodiscard]] std::vector<SkippedSend> skipped_sends() const;
   /// Returns the sum of the counts in losses(). Thread-safe, and takes no lock.
   [[nodiscard]] std::uint64_t lost_messages() const;
   /// See HostHandle::queued_upgrades().
   [[nodiscard]] std::uint64_t queued_upgrades() const;
   /// Returns true if a query handler is suspended until the node restarts. Thread-safe.
   [[nodiscard]] bool has_suspended_query() const { return query_bans_.has_suspended(); }
+  [[nodiscard]] bool restricts_queries_of_all_users() const { return query_bans_.restricts_all_users(coarse_now_ns()); }
 
   /// Starts the scrubbers. Their first finding stops all replies, queries and snapshots for good. Call before the
   /// executors run on their threads.
@@ -247,7 +251,7 @@ class Execution {
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
   QueryBans query_bans_;
-  RequestBans request_bans_;
+  Bans bans_;
   std::unique_ptr<ActorDirectory> directory_;
   std::unique_ptr<QueryRendezvous> rendezvous_;
   SnapshotControl snapshots_;

@@ -275,10 +275,11 @@ inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delive
   if (recorder() != nullptr)
     recorder()->record_failure(monitor_.current(), delivery.target.string_key, trap, stage().staged());
 
+  const bool has_crashed = trap == TrapKind::skipped && monitor_.has_crashed(monitor_.current().id, delivery);
   if (delivery.is_outcome()) {
-    retries_.note_failed_outcome(delivery, shard, trap);
+    retries_.note_failed_outcome(delivery, shard, trap, has_crashed);
   } else if (delivery.is_timer()) {
-    retries_.note_failed_timer(delivery, shard, trap, monitor_.is_skipped(monitor_.current().id, delivery));
+    retries_.note_failed_timer(delivery, shard, trap, has_crashed);
   } else if (delivery.is_upgrade()) {
     retries_.note_failed_upgrade(delivery.target, shard, trap);
   } else if (is_lost(delivery, trap)) {

@@ -24,7 +24,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/core/leadership.hpp"
 #include "runtime/core/postponed_queries.hpp"
-#include "runtime/crash/request_bans.hpp"
+#include "runtime/crash/bans.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
@@ -94,7 +94,7 @@ class Intake {
     const std::atomic<Outage>* outage = &no_outage;
     /// See Leadership::memory_full. Sessions still open and close, so that their clients can query. May be null.
     const std::atomic<bool>* memory_full = nullptr;
-    const RequestBans* bans = &RequestBans::none();
+    const Bans* bans = &Bans::none();
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.

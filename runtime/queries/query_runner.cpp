@@ -112,7 +112,7 @@ inline void QueryRunner::call(const Handler& handler, const std::byte* root, con
   // A query that crashes or times out inside GlobalQuery::read() has not closed the actor that it was reading.
   const auto close = [](ActorDirectory* directory) { directory->close(); };
   const std::unique_ptr<ActorDirectory, decltype(close)> visit(handler.is_global ? directory_ : nullptr);
-  host_.monitor().run_query({handler, root, query.payload.data(), context}, query.requester.bits());
+  host_.monitor().run_query({handler, root, query.payload.data(), context}, query);
 }
 
 }  // namespace lockstep

@@ -201,7 +201,7 @@ class Sequencer final : public Agent {
   void pad_buffer(std::uint64_t index, std::size_t payload_bytes);
   void seal();
   [[nodiscard]] bool append_and_seal(RecordKind kind, std::span<const std::byte> payload);
-  void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
+  void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns, std::uint64_t key = 0);
   void publish(const BatchView& view);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch, bool is_hashed);
   [[nodiscard]] bool answer_snapshot_requests(std::uint64_t index);

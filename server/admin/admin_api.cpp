@@ -22,6 +22,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "runtime/crash/skip_policy.hpp"
 #include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "server/admin/block_api.hpp"
 #include "server/admin/compact_api.hpp"
@@ -67,7 +68,7 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   return reply("done", fmt::format("cluster time moved forward by {} s", ahead_s));
 }
 
-Result<void> decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
+Result<Skip> decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
   constexpr std::chrono::milliseconds patience(1800);  // The HTTP server closes a connection after two seconds.
   const auto id = InvocationId::parse(parameters["invocation"]);
   const std::string& confirm = parameters["confirm"];
@@ -85,6 +86,9 @@ std::string handle_skip_request(cluster::Replicator& replicator, Parameters para
   if (const auto decided = decide_skip(replicator, parameters); !decided) {
     page["outcome"] = decided.error().code == ErrorCode::usage ? "rejected" : "incomplete";
     page["message"] = decided.error().message;
+  } else {
+    page["effect"] = effect_of(*decided);
+    page["warning"] = remaining_risk_of(*decided);
   }
   return json_text(page);
 }
@@ -369,23 +373,31 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
                                                  noun_of(*still), id, status.handler, status.trap));
 }
 
-std::vector<RequestBans::ActiveBan> active_bans(const NodeView& node) {
-  return node.state.execution().request_bans().active(node.log.clock().wall_ns());
+std::vector<Bans::ActiveBan> active_bans(const NodeView& node) {
+  return node.state.execution().bans().active(node.log.clock().wall_ns());
 }
 
-std::string describe_ban(const Application& application, const RequestBans::ActiveBan& ban, bool has_token) {
+/// In the order of Bans::Cause.
+constexpr struct {
+  const char* name;
+  const char* text;
+} ban_causes[] = {{"crash", "crashed the program"},
+                  {"leak", "keeps leaking memory in traps"},
+                  {"rebuilds", "keeps causing slow rebuilds of a hosted object"}};
+
+std::string describe_ban(const Application& application, const Bans::ActiveBan& ban, bool has_token) {
   const auto [actor_type, message_type] =
       std::visit([](const auto& each) { return std::pair(each.actor_type, each.message_type); }, ban.target);
   const ActorType* const actor = application.actor(actor_type);
-  std::string scope;
-  if (const auto* const request = std::get_if<Skip::Request>(&ban.target)) {
+  std::string scope = "for all users";
+  if (const auto* const request = std::get_if<Skip::Request>(&ban.target))
     scope = has_token ? fmt::format("for principal {}", request->principal) : "for one principal";
-  } else {
-    const auto& handler = std::get<HandlerBan>(ban.target);
-    scope = handler.first_key == handler.last_key ? "on the actor that crashed" : "on all actors";
-  }
-  return fmt::format("{} to {} is banned {} for another {} s", application.message_name(message_type),
-                     actor != nullptr ? actor->name : "?", scope, ban.left_ns / 1'000'000'000 + 1);
+  if (const auto* const handler = std::get_if<HandlerBan>(&ban.target))
+    scope = handler->is_of_one_actor() ? "on one actor" : "on all actors";
+
+  return fmt::format("{} to {} is banned {} for another {} s, because it {}", application.message_name(message_type),
+                     actor != nullptr ? actor->name : "?", scope, ban.left_ns / 1'000'000'000 + 1,
+                     ban_causes[std::to_underlying(ban.cause)].text);
 }
 
 void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status) {
@@ -395,7 +407,8 @@ void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status
   }
 
   for (const auto& ban : active_bans(node)) {
-    const NodeStatus::Ban listed{ban.cause.text(), describe_ban(node.env.application, ban, has_token)};
+    const NodeStatus::Ban listed{ban.invocation.text(), describe_ban(node.env.application, ban, has_token),
+                                 ban_causes[std::to_underlying(ban.cause)].name};
     status.bans.push_back(listed);
     status.alerts.push_back(
         fmt::format("{}; to end the ban, run `lockstep recover unban {}`", listed.description, listed.invocation));
@@ -409,7 +422,7 @@ Result<void> end_ban(const NodeView& node, Parameters& parameters) {
     return fail(ErrorCode::usage, "invalid invocation; copy BATCH.SHARD.ORDINAL from `lockstep cluster status`");
   if (!node.accepts_records()) return fail(ErrorCode::busy, node.not_leader_text());
   const auto is_banned = [&] {
-    return std::ranges::count(active_bans(node), *cause, &RequestBans::ActiveBan::cause) != 0;
+    return std::ranges::count(active_bans(node), *cause, &Bans::ActiveBan::invocation) != 0;
   };
   if (!is_banned())
     return fail(
@@ -501,17 +514,21 @@ std::string status_page(const NodeView& node, bool has_token) {
   const auto describe = [&](const auto& crash) {
     return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_token, crash.string_key));
   };
-  if (const auto& poison = node.state.halted_before())
-    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count};
+  if (const auto& poison = node.state.halted_before()) {
+    const Skip skip = node.state.expected_skip();
+    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count,
+                                     std::string(effect_of(skip)), std::string(remaining_risk_of(skip))};
+  }
   add_stuck_handlers(node, has_token, status);
   if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)
     status.waiting_actors = queued;
   add_stopped_links(node.state.execution(), status);
   add_skips_and_bans(node, has_token, status);
-  status.losses = describe_losses(node);
+  status.losses = describe_losses(node, has_token);
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
-  status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
+  status.redacted =
+      !has_token && (status.halted || !status.alerts.empty() || !status.losses.empty() || !reason.empty());
   status.holders = largest_holders(node);
   status.redacted |= !has_token && !status.holders.empty();
   if (!has_token) status.holders.clear();

@@ -305,8 +305,11 @@ void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
 
   if (const std::size_t skips = state_.recent_skips().size(); skips != 0)
     symptoms.add(skipped, pluralize(skips, "skipped crash"));
-  if (const std::size_t bans = execution.request_bans().active(log_.clock().wall_ns()).size(); bans != 0)
-    symptoms.add(banned, pluralize(bans, "ban"));
+  const std::vector<Bans::ActiveBan> bans = execution.bans().active(log_.clock().wall_ns());
+  if (!bans.empty()) symptoms.add(banned, pluralize(bans.size(), "ban"));
+  if (std::ranges::any_of(bans, Bans::is_wide, &Bans::ActiveBan::target))
+    symptoms.add(wide_ban, "a ban covers all users or all actors");
+  if (execution.restricts_queries_of_all_users()) symptoms.add(wide_ban, "a query is restricted for all users");
 
   const std::vector<std::uint32_t>& untracked = state_.memory_faults().untracked_types;
   const auto name_of = [&](std::uint32_t type) { return std::string(env_.application.actor(type)->name); };

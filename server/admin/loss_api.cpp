@@ -8,7 +8,8 @@
 
 #include "base/json_text.hpp"
 #include "base/log.hpp"
-#include "runtime/executor/diagnostics/loss.hpp"
+#include "protocols/json/message_json.hpp"
+#include "runtime/executor/diagnostics/lost_messages.hpp"
 #include "server/admin/operator_record.hpp"
 
 namespace lockstep {
@@ -32,12 +33,33 @@ NodeStatus::Loss describe_loss(const Application& application, const Loss& loss)
   return described;
 }
 
+bool is_part_of(const SkippedSend& send, const Loss& loss) {
+  const bool is_in_range = loss.first <= send.invocation && send.invocation <= loss.latest;
+  return is_in_range && loss.key() == std::tuple(send.receiver.type, send.message_type, TrapKind::skipped);
+}
+
+/// This process has delivered the message, so the application knows its types.
+std::string describe_send(const Application& application, const SkippedSend& send) {
+  constexpr std::size_t max_body_bytes = 4096;
+  std::string body = fbs::message_to_json(*application.message_types().find(send.message_type), send.payload);
+  if (body.size() > max_body_bytes) body = fmt::format("({} bytes)", send.payload.size());
+
+  return fmt::format("{}/{} {}", application.actor(send.receiver.type)->name, detail::PrintedKey(send.receiver).view(),
+                     body);
+}
+
 }  // namespace
 
-std::vector<NodeStatus::Loss> describe_losses(const NodeView& node) {
+std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_token) {
+  const Execution& execution = node.state.execution();
+  const std::vector<SkippedSend> sends = has_token ? execution.skipped_sends() : std::vector<SkippedSend>();
+
   std::vector<NodeStatus::Loss> described;
-  for (const Loss& loss : node.state.execution().losses())
+  for (const Loss& loss : execution.losses()) {
     described.push_back(describe_loss(node.env.application, loss));
+    for (const SkippedSend& send : sends)
+      if (is_part_of(send, loss)) described.back().skipped.push_back(describe_send(node.env.application, send));
+  }
   return described;
 }
 

@@ -100,11 +100,14 @@ struct NodeStatus {
     std::string invocation = {};
     std::string description = {};
     std::uint64_t crashes = 0;
+    std::string skip_effect = {};   ///< What `recover skip` would do.
+    std::string skip_warning = {};  ///< What it would not prevent.
   };
 
   struct Ban {
-    std::string invocation = {};  ///< The crash that caused it.
+    std::string invocation = {};  ///< The one that started it.
     std::string description = {};
+    std::string cause = "crash";  ///< Or "leak" or "rebuilds".
   };
   /// A stuck call, a stuck timer or a failed upgraded().
   struct StuckCall {
@@ -130,6 +133,8 @@ struct NodeStatus {
     std::uint64_t count = 0;
     std::string first_invocation = {};
     std::string latest_invocation = {};  ///< For `lockstep recover dismiss`.
+    /// "ACTOR/KEY BODY" for the latest messages that this process has skipped. Empty without the admin token.
+    std::vector<std::string> skipped = {};
   };
   struct Holder {
     std::string principal = {};  ///< Decimal, because many readers of JSON would round the number.

@@ -409,7 +409,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.outage = &health_.outage();
   destinations.memory_full = &member_.leadership().memory_full;
-  destinations.bans = &state_->execution().request_bans();
+  destinations.bans = &state_->execution().bans();
   destinations.executor_of = executor_of_actor;
   destinations.context = &state_->execution();
   // A standalone node has no other leader to refer clients to. Their requests wait until it has elected itself, or fail

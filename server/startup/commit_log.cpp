@@ -168,6 +168,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                       .committed = committed,
                                       .is_log_only = is_log_only,
                                       .options = {.skips = state.skip_options(),
+                                                  .bans = &state.execution().bans(),
                                                   .executed_batch = state.executed_batch(),
                                                   .progress = progress,
                                                   .divergence = divergence,

@@ -43,6 +43,10 @@ void log_placement(const Placement& placement, std::span<const std::uint64_t> lo
       (100 * std::ranges::max(shares) + total / 2) / total);
 }
 
+BuildDigest own_build_digest() {
+  return std::bit_cast<BuildDigest>(cluster::own_build());
+}
+
 }  // namespace
 
 HistorySettings history_settings(const NodeConfig& config) {
@@ -61,10 +65,13 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   LOCKSTEP_TRY(state->restore(plan));
   state->execution_->corruption().tolerate(state->memory_faults_.untracked_types);
 
-  // A ban must not run out while the node replays its journal.
+  // A ban must not run out before the node serves.
   const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
-  RequestBans& bans = state->execution_->request_bans();
-  bans.ban_after(state->recent_skips(), replay_ns);
+  Bans& bans = state->execution_->bans();
+  for (const Skip& skip : recent_skips_of(state->skips_.all, own_build_digest(), env.clock.real_ns())) {
+    const bool is_new = std::ranges::count(state->skips_.unrecorded, skip) != 0;
+    bans.ban_after(skip, is_new ? env.clock.real_ns() : skip.time_ns + replay_ns);
+  }
   for (const InvocationId& cause : state->skips_.unbanned) bans.unban(cause);
   LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
   return state;
@@ -86,8 +93,9 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   for (const Skip& skip : recent_skips())
     log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
   for (const Skip& skip : skips_.unrecorded)
-    if (!skip.is_of_handler())
-      log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
+    if (skip.is_by_operator())
+      log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided; the skip {}",
+          skip.invocation.text(), effect_of(skip));
   if (halted_before_) log_halt();
   const std::int64_t began_ns = env_.clock.steady_ns();
   for (std::uint32_t i = 0; i < execution_->executors(); ++i)
@@ -160,7 +168,7 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
   return {};
 }
 
-/// Reads the skips and the crash record. Sets halted_before_ if a batch keeps crashing the program.
+/// Reads the skips and the crash record. Sets halted_before_ and skip_choice_ if a batch keeps crashing the program.
 Result<void> StateMachine::read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end) {
   Disk& disk = env_.reactor().blocking_disk();
   skips_ = LOCKSTEP_TRY(read_skips(env_.disk(), config_.data, /*force_scan=*/false, plan.scanned_from_index));
@@ -170,19 +178,17 @@ Result<void> StateMachine::read_crash_record(const ReplayPlan& plan, std::option
   crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data,
                                              {.conditions = xxh3_64(std::as_bytes(std::span(conditions))),
                                               .journal_end = final_journal_end,
-                                              .awaits_journal = config_.durability == Durability::none}));
+                                              .awaits_journal = config_.durability == Durability::none,
+                                              .build = own_build_digest()}));
   if (identity_.recovery_state != RecoveryState::normal) LOCKSTEP_TRY(crash_file_->distrust());
   crash_file_->note_seen(plan.start.position.index);
   halted_before_.reset();
   const Crash crash = crash_file_->crash();
   if (crash.halts() && !fence_ && crash.invocation.id.batch > plan.start.position.index) halted_before_ = crash;
-  return {};
-}
-
-/// A member proposes to skip a handler that keeps crashing. The members vote on it once they are connected.
-Result<void> StateMachine::review_crashes_with_peers(const ReplayPlan& plan) {
-  LOCKSTEP_TRY(read_crash_record(plan, std::nullopt));
-  skip_proposal_ = halted_before_ ? propose_skip(*halted_before_) : Skip{};
+  if (halted_before_) {
+    const CrashCause cause = find_crash_cause(env_.disk(), config_.data, crash.invocation);
+    skip_choice_ = choose_skip(crash, cause, skips_.all, env_.clock.real_ns());
+  }
   return {};
 }
 
@@ -198,7 +204,7 @@ Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
   crash_file_->note_seen(!hashes ? plan.journal_end.index : hashes->entries.empty() ? 0 : hashes->entries.back().index);
   const SkipVote vote{.first_unseen = crash_file_->first_unseen(0),
                       .last_index = plan.journal_end.index,
-                      .proposal = propose_skip(*halted_before_),
+                      .proposal = skip_choice_.obstacle.empty() ? skip_choice_.skip : Skip{},
                       .is_automatic = config_.skips_crashes()};
   const std::vector<Skip> decision = decide_skips({&vote, 1});
   if (decision.empty()) return {};
@@ -209,56 +215,31 @@ Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
 /// An operator may have confirmed the skip of a batch that an earlier process had finished and hashed.
 Result<void> StateMachine::drop_hashes_of_skipped_crash() {
   const std::uint64_t batch = LOCKSTEP_TRY(CrashFile::read(env_.disk(), config_.data)).crash.invocation.id.batch;
-  const auto is_by_operator = [&](const Skip& skip) { return !skip.is_of_handler() && skip.invocation.batch == batch; };
+  const auto is_by_operator = [&](const Skip& skip) { return skip.is_by_operator() && skip.invocation.batch == batch; };
   if (std::ranges::any_of(skips_.all, is_by_operator))
     LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, batch - 1));
   return {};
 }
 
-/// Returns the skip of the handler that has crashed, or an invalid skip if only an operator may decide.
-Skip StateMachine::propose_skip(const Crash& crash) const {
-  const InvocationInfo& invocation = crash.invocation;
-  // Skipping a handler renumbers the invocations, so an operator's skip would then name another one.
-  const auto would_move = [&](const Skip& skip) {
-    return !skip.is_of_handler() && skip.invocation.batch >= invocation.id.batch;
-  };
-  if (!config_.skips_crashes() || crash.notifies_sender == 0 || std::ranges::any_of(skips_.all, would_move)) return {};
-  return {.invocation = invocation.id,
-          .chain = crash.chain,
-          .last_batch = invocation.id.batch,
-          .actor_type = invocation.actor_type,
-          .message_type = invocation.message_type,
-          .key = invocation.key,
-          .request = find_request(invocation),
-          .time_ns = env_.clock.real_ns(),
-          .build = std::bit_cast<LastBuild::Id>(cluster::own_build())};
+bool StateMachine::may_have_released_crash() const {
+  return halted_before_->invocation.id.batch < crash_file_->first_unseen(0);
 }
 
-/// Returns the client's request that caused an invocation, or zeros if it cannot be found.
-Skip::Request StateMachine::find_request(const InvocationInfo& invocation) const {
-  constexpr std::uint64_t max_batches = 64;  // A long chain of actor messages may have begun in an earlier batch.
-  const std::uint64_t last = invocation.id.batch;
-  for (std::uint64_t index = last; invocation.cause_seq != 0 && index != 0 && last - index < max_batches; --index) {
-    auto reader = JournalReader::open(env_.disk(), config_.data, index);
-    const auto stored = reader ? reader->next().value_or(std::nullopt) : std::nullopt;
-    if (!stored || stored->header->index != index) break;
-    for (RecordCursor records(stored->payload); const auto record = records.next();)
-      if (record->header->seq == invocation.cause_seq)
-        return {record->header->actor_type, record->header->message_type, record->prefix().principal};
-  }
-  return {};
+Skip StateMachine::expected_skip() const {
+  Skip skip = skip_choice_.skip;
+  if (may_have_released_crash()) skip.narrow();
+  return skip;
 }
 
 void StateMachine::log_halt() const {
   const InvocationInfo& invocation = halted_before_->invocation;
-  const bool may_be_seen = invocation.id.batch < crash_file_->first_unseen(0);
-  const char* const outlook =
-      !config_.skips_crashes()               ? ""
-      : halted_before_->notifies_sender == 0 ? "Only an operator can skip it, because no sender would be told, or "
-                                               "because a hosted object failed in its rebuild. "
-      : may_be_seen ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
-      : !skip_proposal_.is_valid() ? ""
-                                   : "The members will skip the handler if all of them agree. If the halt lasts: ";
+  const std::string_view obstacle = skip_choice_.obstacle;
+  const std::string outlook =
+      !config_.skips_crashes() ? ""
+      : !obstacle.empty()      ? fmt::format("Only an operator can skip it, because {}. ", obstacle)
+      : may_have_released_crash()
+          ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
+          : "The members will skip it if all of them agree. If the halt lasts: ";
   const std::string admin = config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin;
   log(LogLevel::error, "node",
       "{}: the program crashed {} times, last in {}; halting before its batch. Only stale queries are served. {}{}",
@@ -270,18 +251,14 @@ void StateMachine::log_halt() const {
                         invocation.id.text(), admin)
           : fmt::format("Stop the node, then either start a fixed program or run: lockstep recover skip {} --data {}",
                         invocation.id.text(), config_.data));
-  if (invocation.kind == InvocationKind::timer)
-    log(LogLevel::warning, "node",
-        "a skipped timer waits for `lockstep recover resolve`, but a periodic one first tries its next deadline");
+
+  const Skip skip = expected_skip();
+  log(LogLevel::warning, "node", "a skip {}; {}", effect_of(skip), remaining_risk_of(skip));
 }
 
 std::vector<Skip> StateMachine::recent_skips() const {
-  constexpr std::int64_t day_ns = 86'400'000'000'000;
-  const auto build = std::bit_cast<LastBuild::Id>(cluster::own_build());
-  std::vector<Skip> recent;
-  for (const Skip& skip : skips_.all)
-    if (skip.is_of_handler() && skip.build == build && skip.time_ns > env_.clock.real_ns() - day_ns)
-      recent.push_back(skip);
+  std::vector<Skip> recent = recent_skips_of(skips_.all, own_build_digest(), env_.clock.real_ns());
+  std::erase_if(recent, [](const Skip& skip) { return skip.is_by_operator(); });
   return recent;
 }
 
@@ -290,9 +267,8 @@ cluster::SkipAgreement::Options StateMachine::skip_options() const {
           .skips = skips_,
           .start_batch = start_index_,
           .halt = halted_before_,
-          .proposal = skip_proposal_,
-          .is_automatic = config_.skips_crashes(),
-          .bans = &execution_->request_bans()};
+          .choice = skip_choice_,
+          .is_automatic = config_.skips_crashes()};
 }
 
 ExecutorActivity StateMachine::activity() {
@@ -355,7 +331,7 @@ std::uint64_t StateMachine::executed_batch() const {
 
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   LOCKSTEP_TRY(open_crash_markers(plan));
-  LOCKSTEP_TRY(env_.is_member() ? review_crashes_with_peers(plan) : review_crashes_alone(plan));
+  LOCKSTEP_TRY(env_.is_member() ? read_crash_record(plan, std::nullopt) : review_crashes_alone(plan));
   const std::span markers(crash_markers_->slots(), env_.layout.executors());
   if (!config_.is_simulated) {
     data_limit_.emplace(markers);

@@ -25,6 +25,7 @@
 #include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/core/batch_timer.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/watchdog.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
@@ -122,7 +123,9 @@ class StateMachine {
   /// Returns true if the start has needed a saved state, because a replay or a rebuild gave another one.
   [[nodiscard]] bool has_replay_differed() const { return uses_kept_objects_ || uses_later_snapshot_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
-  /// Returns the skips of handlers that have crashed this build in the last day, oldest first.
+  /// Returns the skip that would end the halt, as far as this node can tell. Requires halted_before().
+  [[nodiscard]] Skip expected_skip() const;
+  /// Returns the automatic skips for crashes of this build in the last day, oldest first.
   [[nodiscard]] std::vector<Skip> recent_skips() const;
   [[nodiscard]] cluster::SkipAgreement::Options skip_options() const;
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
@@ -165,11 +168,9 @@ class StateMachine {
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   Result<void> open_crash_markers(const ReplayPlan& plan);
   Result<void> read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end);
-  Result<void> review_crashes_with_peers(const ReplayPlan& plan);
   Result<void> review_crashes_alone(const ReplayPlan& plan);
   Result<void> drop_hashes_of_skipped_crash();
-  [[nodiscard]] Skip propose_skip(const Crash& crash) const;
-  [[nodiscard]] Skip::Request find_request(const InvocationInfo& invocation) const;
+  [[nodiscard]] bool may_have_released_crash() const;
   void log_halt() const;
   Result<void> open_hash_log(std::uint64_t last_index);
   void note_recorded(const HashLogContent& recorded);
@@ -200,7 +201,7 @@ class StateMachine {
   std::mutex order_mutex_;                      // Guards the marker file.
   std::atomic<bool> has_unfence_order_{false};  // Relaxed: it publishes no data.
   std::optional<Crash> halted_before_;
-  Skip skip_proposal_;  // Valid if this node asks its peers to skip that crash.
+  SkipChoice skip_choice_;  // For that crash.
   Skips skips_;
   bool leaves_memory_to_exec_ = false;
   bool uses_kept_objects_ = false;  // In place of rebuilt ones that differ.

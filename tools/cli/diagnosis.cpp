@@ -22,6 +22,7 @@
 #include "replay/core/data_directory.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/crash/skip_policy.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -29,6 +30,12 @@ namespace {
 
 std::string member_name(const ClusterRow& row) {
   return row.node == 0 ? "the node at " + row.admin : fmt::format("node {}", row.node);
+}
+
+/// Returns the text before the command. A member of an earlier version does not say what its skip does.
+std::string skip_remedy(std::string_view effect, std::string_view warning) {
+  if (effect.empty()) return "to continue without that invocation, at the risk of another halt, run: ";
+  return fmt::format("a skip {}; warning: {}; to skip, run: ", effect, warning);
 }
 
 bool has_files(const ClusterRow& row) {
@@ -258,9 +265,10 @@ class ClusterDiagnosis {
     faults_.push_back(
         {"halted",
          fmt::format("{} crashes the program, which has halted {}", halt.description, join(rows, " and ", name)),
-         {"to continue without that invocation, run: " + command("recover skip " + halt.invocation),
+         {skip_remedy(halt.skip_effect, halt.skip_warning) + command("recover skip " + halt.invocation),
           "or start the members with a build that fixes the handler; their logs have its backtrace",
-          "or remove an outside cause, stop each halted member, and run on its directory: " +
+          "or remove an outside cause, stop each halted member, and run this on its directory; without such a cause, "
+          "it halts again: " +
               next_command("recover unfence", status.data)},
          risk_of(Condition::halted)});
   }
@@ -357,7 +365,10 @@ class ClusterDiagnosis {
         "stuck",
         fmt::format("{} is stuck: {}() keeps trapping with {}", name, stuck.handler, stuck.trap),
         {"remove the cause, or ship a release that fixes the handler; the leader's log has the `replay trace` command",
-         "to run it again now: " + command(resolve + " --retry")},
+         (stuck.trap == "skipped"
+              ? "warning: unless it is fixed, it crashes the members again, and can halt them; to run it again now: "
+              : "to run it again now: ") +
+             command(resolve + " --retry")},
         risk_of(Condition::stuck)};
     if (stuck.handler == "answered")
       fault.remedies.push_back("or let the caller compensate, although the callee has committed: " +
@@ -381,16 +392,18 @@ class ClusterDiagnosis {
     std::vector<NodeStatus::Loss> losses = status.losses;
     std::ranges::sort(losses, {}, [](const auto& loss) { return InvocationId::parse(loss.latest_invocation); });
 
-    for (const NodeStatus::Loss& loss : losses)
+    for (const NodeStatus::Loss& loss : losses) {
+      const std::string skipped = loss.skipped.empty() ? "" : ": " + join(loss.skipped, "; ");
       faults_.push_back(
           {"lost_messages",
-           fmt::format("the handler of {} in {} has lost {} to {}, and no client was told", loss.message,
-                       loss.actor_type, pluralize(loss.count, "sent message"), loss.trap),
+           fmt::format("the handler of {} in {} has lost {} to {}, and no client was told{}", loss.message,
+                       loss.actor_type, pluralize(loss.count, "sent message"), loss.trap, skipped),
            {"to see the latest, run with your application's executable: " +
                 next_command("replay trace " + loss.latest_invocation, status.data),
             "fix the handler, and repeat the lost work",
             "then dismiss this loss and those above it: " + command("recover dismiss " + loss.latest_invocation)},
            risk_of(Condition::lost_messages)});
+    }
   }
 
   /// Lists each instance of a condition that follows from the journal.
@@ -413,7 +426,11 @@ class ClusterDiagnosis {
     if (condition == Condition::banned)
       for (const NodeStatus::Ban& ban : status.bans)
         add(ban.description,
-            {"remove the cause of the crash, and then wait, or run: " + command("recover unban " + ban.invocation)});
+            {"fix the handler, or wait until the ban ends",
+             (ban.cause == "crash"
+                  ? "warning: the same message then crashes the members again, and can halt them; to end the ban now: "
+                  : "or end the ban now: ") +
+                 command("recover unban " + ban.invocation)});
 
     if (faults_.size() == listed) faults_.push_back(common);
   }
@@ -424,9 +441,10 @@ class ClusterDiagnosis {
 };
 
 /// The record of a crash stays until the next start, even after a skip.
-bool is_skipped(Disk& disk, const std::string& data, const InvocationId& id) {
+bool is_skipped(Disk& disk, const std::string& data, const Crash& crash) {
   const auto skips = read_skips(disk, data);
-  return skips && std::ranges::count(skips->all, id, &Skip::invocation) != 0;
+  return skips && std::ranges::any_of(
+                      skips->all, [&](const Skip& skip) { return skip.names(crash.invocation.id, crash.delivery); });
 }
 
 /// Returns the copy of a standalone node's corrupt state, unless a snapshot or a break has superseded it.
@@ -511,14 +529,18 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
                       {"start it, and run: " + admin_command("recover", {"HOST:PORT"})},
                       "the state that clients saw, if you erase this directory; it may have the only copy"});
 
-  const Crash crash = LOCKSTEP_TRY(CrashFile::read(disk, data)).crash;
-  if (crash.halts() && !is_skipped(disk, data, crash.invocation.id)) {
+  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, data));
+  const Crash& crash = record.crash;
+  if (crash.halts() && !is_skipped(disk, data, crash)) {
+    Skip skip = choose_stored_skip(disk, data, crash);
+    if (crash.invocation.id.batch < record.first_unseen) skip.narrow();
     const std::string id = crash.invocation.id.text();
     faults.push_back({"halted",
                       fmt::format("invocation {} crashes the program, which halts the node", id),
-                      {"to continue without that invocation, run: " + next_command("recover skip " + id, data),
+                      {skip_remedy(effect_of(skip), remaining_risk_of(skip)) + next_command("recover skip " + id, data),
                        "or start a build that fixes the handler; the log has its backtrace",
-                       "or remove an outside cause, and run: " + next_command("recover unfence", data)},
+                       "or remove an outside cause, and run this; without such a cause, the node halts again: " +
+                           next_command("recover unfence", data)},
                       risk_of(Condition::halted)});
   }
 

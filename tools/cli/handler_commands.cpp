@@ -20,6 +20,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/crash/skip_policy.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
 #include "tools/cli/member_discovery.hpp"
@@ -37,17 +38,30 @@ struct SkipOptions {
   bool json = false;
 };
 
+/// A member of an earlier version reports no "effect" and no "warning".
+void print_skip(const SkipOptions& options, const std::string& headline, nlohmann::json details) {
+  details["schema"] = "lockstep.skip/2";
+  details["invocation"] = options.invocation;
+  if (options.json) return print_json_line(details);
+
+  fmt::print("{}\n", headline);
+  if (details.contains("effect")) fmt::print("the skip {}\n", details["effect"].get<std::string>());
+  if (details.contains("warning")) fmt::print("warning: {}\n", details["warning"].get<std::string>());
+}
+
 Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& options) {
   PosixDisk disk;
   LOCKSTEP_TRY(require_journal(disk, options.data));
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, options.data));
   CrashEvidence evidence{.first_unseen = record.first_unseen};
-  if (record.crash.halts()) evidence.halted_at = record.crash.invocation.id;
-  LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed));
-  if (options.json)
-    print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"data", options.data}});
-  else
-    fmt::print("{}: invocation {} will be skipped when the node starts\n", options.data, id.text());
+  if (record.crash.halts()) {
+    evidence.halted_at = record.crash.invocation.id;
+    evidence.proposal = choose_stored_skip(disk, options.data, record.crash);
+  }
+
+  const Skip skip = LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed));
+  print_skip(options, fmt::format("{}: invocation {} will be skipped when the node starts", options.data, id.text()),
+             {{"data", options.data}, {"effect", effect_of(skip)}, {"warning", remaining_risk_of(skip)}});
   return {};
 }
 
@@ -63,11 +77,13 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
   if (page["outcome"] != "done")
     return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
                 fmt::format("{}: {}", admin, page["message"].get<std::string>()));
-  if (options.json) {
-    print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"admin", admin}});
-  } else {
-    fmt::print("the cluster will skip invocation {}; its members will resume automatically\n", id.text());
-  }
+
+  nlohmann::json details{{"admin", admin}};
+  for (const char* const key : {"effect", "warning"})
+    if (page[key].is_string()) details[key] = page[key];
+  print_skip(options,
+             fmt::format("the cluster will skip invocation {}; its members will resume automatically", id.text()),
+             details);
   return {};
 }
 
@@ -255,7 +271,7 @@ void add_compact(cli::Command cluster) {
 
 void add_unban(cli::Command recover) {
   auto options = std::make_shared<SkipOptions>();
-  cli::Command command = recover.add("unban", "End the ban that a crashing handler has caused",
+  cli::Command command = recover.add("unban", "End the ban that a faulty handler has caused",
                                      [options] { return conclude(unban_command(*options)); });
   command.text("INVOCATION", &options->invocation, "ID that `recover` prints, such as 812.5.1").required();
   add_admin_list(command, &options->admins);
@@ -292,8 +308,9 @@ void add_resolve(cli::Command recover) {
 
 void add_skip(cli::Command recover) {
   auto options = std::make_shared<SkipOptions>();
-  cli::Command command = recover.add("skip", "Permanently skip a handler invocation that crashes the program",
-                                     [options] { return skip_command(*options); });
+  cli::Command command =
+      recover.add("skip", "Permanently skip an invocation that crashes the program, or the requests behind it",
+                  [options] { return skip_command(*options); });
   command.text("INVOCATION", &options->invocation, "ID that `recover` prints, such as 812.5.1").required();
   command.text("--data", &options->data, "Data directory of a stopped node");
   add_admin_list(command, &options->admins);

@@ -54,6 +54,12 @@ void LostMessages::add(const Delivery& message, TrapKind trap, const InvocationI
   std::vector<Loss>& losses = by_shard_[invocation.shard];
   add_loss(losses, has_room_for(losses, loss) ? loss : overflow);
   has_changed_ = true;
+  if (trap != TrapKind::skipped) return;
+
+  const std::lock_guard lock(mutex_);
+  if (skipped_sends_.size() == SkippedSend::max_per_executor) skipped_sends_.erase(skipped_sends_.begin());
+  skipped_sends_.push_back(
+      {invocation, message.target, message.message_type, {message.payload.begin(), message.payload.end()}});
 }
 
 void LostMessages::dismiss(const InvocationId& seen) {
@@ -79,6 +85,11 @@ void LostMessages::restore(std::uint32_t shard, std::span<const Loss> losses) {
 std::vector<Loss> LostMessages::list() const {
   const std::lock_guard lock(mutex_);
   return published_;
+}
+
+std::vector<SkippedSend> LostMessages::skipped_sends() const {
+  const std::lock_guard lock(mutex_);
+  return skipped_sends_;
 }
 
 void LostMessages::publish_changes() {

@@ -19,7 +19,7 @@
 /// and the state hash does not cover it.
 ///
 /// Executor thread only, unless a function says otherwise. Other threads see the list as it was at the end of a batch,
-/// so a lost message takes no lock.
+/// so a lost message takes no lock unless it was skipped.
 
 #include <cstdint>
 #include <map>
@@ -49,6 +49,16 @@ namespace lockstep {
 /// Combines the Losses that have the same key. The result is in the order of the first invocations.
 [[nodiscard]] std::vector<Loss> merge_losses(std::span<const Loss> losses);
 
+/// A sent message that was lost because it crashes the program. No snapshot stores it.
+struct SkippedSend {
+  static constexpr std::size_t max_per_executor = 16;
+
+  InvocationId invocation;
+  Address receiver;
+  std::uint32_t message_type = 0;
+  std::vector<std::byte> payload;
+};
+
 class LostMessages {
  public:
   /// Counts one lost message in the shard of `invocation`.
@@ -67,7 +77,9 @@ class LostMessages {
   }
   /// Returns the published Losses of all shards, which may have equal keys. Thread-safe.
   [[nodiscard]] std::vector<Loss> list() const;
-  /// Returns the sum of their counts. Thread-safe, and takes no lock.
+  /// Returns the latest SkippedSends of this process. Thread-safe.
+  [[nodiscard]] std::vector<SkippedSend> skipped_sends() const;
+  /// Returns the sum of the Losses' counts. Thread-safe, and takes no lock.
   [[nodiscard]] std::uint64_t count() const { return count_.value(); }
 
  private:
@@ -76,8 +88,9 @@ class LostMessages {
   bool has_changed_ = false;
   std::map<std::uint32_t, std::vector<Loss>> by_shard_;
   Counter count_;
-  mutable std::mutex mutex_;  // Guards published_.
+  mutable std::mutex mutex_;  // Guards the members below.
   std::vector<Loss> published_;
+  std::vector<SkippedSend> skipped_sends_;
 };
 
 }  // namespace lockstep

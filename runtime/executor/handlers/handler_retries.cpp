@@ -36,7 +36,7 @@ void HandlerRetries::note_failed_upgrade(const Address& address, Shard& shard, T
 
 /// A handler that was skipped because it crashes the node is not retried automatically, nor is a call in doubt. Neither
 /// is an outcome of a runaway cascade, because each retry could start another.
-void HandlerRetries::note_failed_outcome(const Delivery& outcome, Shard& shard, TrapKind trap) {
+void HandlerRetries::note_failed_outcome(const Delivery& outcome, Shard& shard, TrapKind trap, bool has_crashed) {
   const std::uint32_t index = actors_.find_arena(shard, outcome.target);
   if (actors_.has_failed_to_load()) return;
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
@@ -47,7 +47,7 @@ void HandlerRetries::note_failed_outcome(const Delivery& outcome, Shard& shard, 
     const std::uint16_t attempts = calls.count_failure(id, trap);
     actors_.derived().stuck_handlers().put(StuckHandler::of_call(outcome.target, id, *calls.find(id)));
 
-    const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt && trap != TrapKind::message_flood;
+    const bool is_retried = !has_crashed && trap != TrapKind::in_doubt && trap != TrapKind::message_flood;
     const std::int64_t deadline_ns = is_retried ? outcome.stamp_ns + retry_delay_ns(attempts) : TimerSlot::never;
     calls.retry_at(id, deadline_ns);
     stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});

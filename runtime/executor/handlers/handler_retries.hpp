@@ -20,8 +20,8 @@ class HandlerRetries {
   HandlerRetries(ActorStore& actors, EffectStage& stage) : actors_(actors), stage_(stage) {}
 
   /// Keeps the outcome of a call whose answered() or failed() has failed (actors/src/messages/calls.hpp).
-  void note_failed_outcome(const Delivery& outcome, Shard& shard, TrapKind trap);
-  /// `has_crashed` is true if the handler was skipped, because it crashes the node.
+  /// `has_crashed` is true if this invocation was skipped because it crashes the node, and false for a mere ban.
+  void note_failed_outcome(const Delivery& outcome, Shard& shard, TrapKind trap, bool has_crashed);
   void note_failed_timer(const Delivery& timer, Shard& shard, TrapKind trap, bool has_crashed);
   void note_failed_upgrade(const Address& address, Shard& shard, TrapKind trap);
 

@@ -122,12 +122,14 @@ void TransactionRunner::log_to(LogSink* sink) {
 [[gnu::noinline]] const std::byte* TransactionRunner::invoke_waiting(Frame& frame, Shard& shard, std::uint32_t index,
                                                                      const Application::Dispatch& dispatch) {
   const Application::Dispatch& upgrade = application_.dispatch(dispatch.type->id, upgrade_message_type);
-  if (upgrade.handles[0] == nullptr) return reject(frame, TrapKind::upgrade_failed);
+  const Delivery invoked = frame.delivery;
+  const Delivery upgraded = upgrade_delivery(invoked.target, invoked.cause_seq, invoked.stamp_ns);
+  const bool is_suspended = monitor().is_skipped({.batch = monitor().current().id.batch}, upgraded);
+  if (upgrade.handles[0] == nullptr || is_suspended) return reject(frame, TrapKind::upgrade_failed);
+
   frame.participant = &participants_.add(shard, index, dispatch);
   Participant& participant = *frame.participant;
-
-  const Delivery invoked = frame.delivery;
-  frame.delivery = upgrade_delivery(invoked.target, invoked.cause_seq, invoked.stamp_ns);
+  frame.delivery = upgraded;
   frame.delivery.is_invoked = true;
   if (run_invoked<Visit::first>(frame, participant, shard, upgrade) == nullptr) return nullptr;
   participant.upgrade_send_bytes = participant.sends.size();

@@ -17,7 +17,7 @@ bool may_reject(const Delivery& delivery) {
 }  // namespace
 
 void RebuildLimiter::charge_client(const detail::LiveObject& live) const {
-  RequestBans* const bans = executor_.options().monitor.request_bans;
+  Bans* const bans = executor_.options().monitor.bans;
   const std::int64_t cost_ns = std::max(live.estimated_ns, live.measured_ns);
   if (bans == nullptr || cost_ns < min_charged_ns) return;
 
@@ -29,9 +29,10 @@ void RebuildLimiter::charge_client(const detail::LiveObject& live) const {
   const std::optional<Skip::Request> request = executor_.find_request(delivery);
   const bool has_client = request && request->actor_type != detail::link_type;
   if (!has_client && !notifies_sender(delivery)) return;
-  const HandlerBan handler{delivery.target.type, delivery.message_type, delivery.target.key, delivery.target.key};
-  const RequestBans::Target target = has_client ? RequestBans::Target(*request) : handler;
-  if (!bans->ban(target, executor_.host().invocation().id, delivery.stamp_ns + cost_ns)) return;
+  const Address& actor = delivery.target;
+  const HandlerBan handler{actor.type, delivery.message_type, actor.key, actor.key, kind_of(delivery)};
+  const Bans::Target target = has_client ? Bans::Target(*request) : handler;
+  if (!bans->ban(target, Bans::Cause::rebuilds, executor_.host().invocation().id, delivery.stamp_ns + cost_ns)) return;
 
   log(LogLevel::error, "executor",
       "{} from principal {} keeps causing rebuilds of a hosted object, and is banned for a while; check the request "
@@ -55,7 +56,7 @@ void RebuildLimiter::check_use(const Arena& arena) {
 
   const auto found = costs_.find(key_of(arena));
   if (found == costs_.end() || !may_reject(executor_.host().delivery())) return;
-  if (found->second.rebuilds > RequestBans::free_rebuilds && found->second.estimated_ns > RequestBans::free_rebuild_ns)
+  if (found->second.rebuilds > Bans::free_rebuilds && found->second.estimated_ns > Bans::free_rebuild_ns)
     detail::trap(TrapKind::skipped, "this type of request has just caused several rebuilds of a hosted object");
 }
 

@@ -3,7 +3,7 @@
 
 /// Bounds the rebuilds of hosted objects that requests can cause, in two ways:
 ///
-/// 1. It charges each rebuild to the RequestBans, so that the perimeter soon rejects the client's request.
+/// 1. It charges each rebuild to the Bans, so that the perimeter soon rejects the client's request.
 /// 2. A ban cannot stop what is already in the journal. Within one batch, the limiter therefore makes a request trap
 ///    once the same request of the same principal has caused a few slow rebuilds of the actor's objects. This changes
 ///    results, so it depends only on the journal, and never on a measurement. The same holds for the

@@ -150,6 +150,7 @@ tests:
       - {series: 'lockstep_condition{name="memory_fault"}', values: '1'}
       - {series: 'lockstep_condition{name="halted"}', values: '1'}
       - {series: 'lockstep_halted', values: '1'}
+      - {series: 'lockstep_condition{name="wide_ban"}', values: '1'}
       - {series: 'lockstep_condition{name="disk_full"}', values: '0'}
     promql_expr_test:
       - expr: *firing
@@ -157,6 +158,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockstepFilesGone"}', value: 1}
           - {labels: '{alertname="LockstepMessagesLost"}', value: 1}
+          - {labels: '{alertname="LockstepWideBan"}', value: 1}
           - {labels: '{alertname="LockstepNeedsOperator"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepHalted"}', value: 1}

@@ -6,7 +6,7 @@ import re
 
 from cluster import write_config
 from node import Node, Redis, capture, run
-from programs import poison
+from programs import lockstep, poison
 from support import node_settings, with_resp
 
 
@@ -47,6 +47,13 @@ def crash_twice(data, where, how, signal, *phrases):
     with serve(data, 1, timeout_ms, wait=False) as node:
         assert blamed(node, signal, *phrases) == invocation
     return invocation
+
+
+def unban(node):
+    """Ends the bans of a leader, if they have not run out."""
+    for ban in node.status().get("bans", []):
+        capture(lockstep, "recover", "unban", ban["invocation"], "--admin", node.addresses["admin"])
+    node.wait("the bans end", lambda: not node.status().get("bans"))
 
 
 def poison_total(node):

@@ -179,7 +179,8 @@ def halted(site):
     if site.role in ("standalone", "leader"):
         fault(site, "request", "abort")
         select_subject_with(site, "halted")
-        return site.follow(expect(site, "halted", besides=["no_leader"], rejects=True), "recover skip")
+        site.follow(expect(site, "halted", besides=["no_leader"], rejects=True), "recover skip")
+        return site.follow(expect(site, "banned"), "recover unban")
 
     with site.host_fault("crashes"):
         strike_host(site)
@@ -521,6 +522,21 @@ def lost_messages(site):
     fault(site, "message", "assert")
     advice = expect(site, "lost_messages")
     site.follow(advice, "recover dismiss")
+
+
+@raiser()
+def wide_ban(site):
+    """The timers of three actors crash."""
+    site.open()
+    for key in 1, 2, 3:
+        site.send("faulty", key, "poison.Fault", where="timer", how="wild")
+        site.wait("the timer is skipped", lambda: len(site.node.try_status().get("skips", [])) == key)
+
+    advice = expect(site, "wide_ban", besides=["banned", "skipped", "stuck"])
+    told(advice, "ship a build that fixes the handler")
+    site.upgrade()
+    for _ in range(3):
+        site.follow(expect(site, "stuck"), "--discard")
 
 
 @raiser()

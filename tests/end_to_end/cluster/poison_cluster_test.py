@@ -5,10 +5,13 @@ import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
 
 from host_faults import stop_and_corrupt
 from node import Redis, capture, run, wait_until
-from poison_node import poison_add, poison_probe, poison_total
+from poison_node import poison_add, poison_probe, poison_total, unban
 from programs import lockstep, poison
 from support import fails, reload
 
@@ -60,6 +63,9 @@ def skip(cluster, invocation, admin, *options):
         return capture(lockstep, "recover", "skip", invocation, "--admin", admin, *options).returncode == 0
 
     wait_until("the skip is decided", is_decided, cluster.logs)
+    leader = cluster.nodes[cluster.leader()]
+    assert leader.status()["bans"][0]["invocation"] == invocation
+    unban(leader)
 
 
 def halted_cluster_resumes(cluster):
@@ -142,6 +148,32 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
             lambda: "crashed the program" in str(Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")),
         )
     cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("is_member_down", [False, True])
+def test_one_skip_rejects_a_burst_of_requests_whose_sends_crash(new_cluster, is_member_down):
+    cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True)
+    assert poison_add(cluster, 1) == 1
+    cluster.wait_converged()
+    if is_member_down:
+        cluster.stop(2)
+
+    redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
+    redis.send(b"".join(Redis.encode("FAULTAT", 100 + i, "message", "wild") for i in range(200)))
+    if is_member_down:
+        halted = cluster.wait_halted()[0]
+        skip(cluster, cluster.nodes[halted].status()["halted"]["invocation"], cluster.admin(halted), "--confirm")
+        cluster.start(2)
+    else:
+        cluster.wait(
+            "the burst is skipped",
+            lambda: cluster.restart_exited() or all(node.try_status().get("skips") for node in cluster.nodes),
+        )
+
+    assert poison_add(cluster, 1) == 2
+    assert not cluster.nodes[cluster.leader()].status()["losses"]
+    cluster.stop_and_verify()
+    assert len(list(Path(cluster.data(0)).glob("skip-*"))) == 1
 
 
 def admin_port_reports_the_repair(node, admin):

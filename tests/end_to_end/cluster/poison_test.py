@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """A null dereference or a failed assertion is a trap. After any other fault has crashed the program twice, the node skips
-the handler, but only if no client has seen a result of the batch. Otherwise, and with on_crash = "halt", it halts.
-`lockstep recover skip` then makes the node and every replay skip one invocation."""
+its cause, but only if no client has seen a result of the batch. Otherwise, and with on_crash = "halt", it halts.
+`lockstep recover skip` then makes the node and every replay skip it."""
 
 import contextlib
 import json
+import os
 import re
 import time
 from pathlib import Path
@@ -13,7 +14,7 @@ from signal import SIGABRT, SIGCONT, SIGFPE, SIGKILL, SIGSEGV, SIGSTOP
 import pytest
 
 from node import Redis, capture, free_ports, run, wait_until
-from poison_node import blamed, crash_twice, poison_probe, poison_total, send_fault, serve
+from poison_node import blamed, crash_twice, poison_probe, poison_total, send_fault, serve, unban
 from programs import lockstep, poison
 from support import fails, journal_records, patched_build, run_json
 
@@ -145,16 +146,17 @@ def test_a_handler_that_a_timer_calls_is_banned_until_an_operator_ends_the_ban(d
     invocation = crash_twice(data, "calling_beat", "abort", SIGABRT)
     with serve(data, on_crash="skip") as node:
         node.wait("the timer's calls fail", lambda: node.metrics()['lockstep_traps_total{kind="skipped"}'] > 10)
-        assert "is banned on the actor that crashed" in node.status()["alerts"][-1]
+        assert "is banned on one actor" in node.status()["alerts"][-1]
         assert Redis(node.port("resp")).ask("ADD", 1) == 1
+        assert poison_probe(node)["skipped_calls"] >= 10
         node.stop()
     assert "first_key" in run(poison, "journal", "dump", data, "--type", "batch_limits")
     run(poison, "verify", "--replay", "--data", data)
     with serve(data, on_crash="skip", env=fixed) as node:
-        unban = lockstep, "recover", "unban", invocation, "--admin", node.addresses["admin"]
-        capture(*unban)  # On a loaded machine, the command may stop waiting.
+        end_ban = lockstep, "recover", "unban", invocation, "--admin", node.addresses["admin"]
+        capture(*end_ban)  # On a loaded machine, the command may stop waiting.
         node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
-        fails(2, ["has no ban"], *unban)
+        fails(2, ["has no ban"], *end_ban)
         node.stop()
     with serve(data, on_crash="skip", env=fixed) as node:
         assert len(node.status()["alerts"]) == 1
@@ -188,18 +190,24 @@ def test_a_burst_of_crashing_requests_costs_two_restarts(data):
         assert starts == 2 and Redis(node.port("resp")).ask("ADD", 1) == 1
 
 
-@pytest.mark.parametrize("where", ["message", "timer"])
-def test_a_send_or_a_timer_is_not_skipped_without_an_operator(data, where):
+def test_a_lost_send_is_reported_and_the_third_needs_an_operator(data):
     with serve(data) as node:
         assert Redis(node.port("resp")).ask("ADD", 6) == 6
         node.stop()
-    invocation = crash_twice(data, where, "wild", SIGSEGV)
-    with serve(data, on_crash="skip") as node:
-        assert node.status()["halted"]["invocation"] == invocation
-        node.wait_log("no sender would be told")
+    crash_twice(data, "sending_beat", "wild", SIGSEGV)
+    del os.environ["LOCKSTEP_NODE_RESTART_AFTER_CRASH"]
+
+    with serve(data, on_crash="skip", wait=False) as node:
+        node.wait_log("crashes have lost two sent messages")
+        node.wait("the node halts", lambda: node.ready() and "halted" in node.try_status())
         query = (poison, "query", "adder/1", "poison.Total", "{}", "--connect", node.addresses["listen"])
         fails(None, ["halted"], *query, "--timeout-ms", "500")
         assert poison_total(node) == 6
+
+        advice = run(lockstep, "recover", "--admin", node.addresses["admin"], status=5)
+        assert "a skip loses that sent message; warning: each further message" in advice, advice
+        assert advice.count('faulty/2 {"how":"wild"}') == 2, advice
+        assert "wild" not in node.get("/status")
 
 
 def test_time_without_the_cpu_is_not_counted(data):
@@ -228,7 +236,7 @@ def test_a_request_that_exhausts_memory_is_skipped(data, how, signal):
     node, _ = supervise(data, **limited)
     with node:
         assert Redis(node.port("resp")).ask("ADD", 1) == 1
-        node.wait_log("that handler was skipped")
+        node.wait_log("and was skipped")
 
 
 def test_a_cgroup_limit_makes_only_a_greedy_handler_fail(data):
@@ -301,13 +309,16 @@ def test_every_handler_can_be_skipped(data):
         ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault"),
     ):
         run(lockstep, "recover", "skip", crash_twice(data, *case), "--data", data)
+        with serve(data) as node:
+            unban(node)
+            node.stop()
     with serve(data) as node:
         counts = poison_probe(node)
-        assert counts["skipped_calls"] == 1, counts
+        assert counts["skipped_calls"] == 0, counts  # The request behind the call was rejected.
         node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > counts["beats"])
         node.stop()
     verdict = run_json(poison, "verify", "--replay", "--data", data, "--executors", "4")
-    assert verdict["verdict"] == "equal" and verdict["traps"] == 8, verdict  # Seven skips and one exception.
+    assert verdict["verdict"] == "equal" and verdict["traps"] == 7, verdict
 
 
 def test_halted_node_resumes_its_periodic_timer(data):

@@ -42,7 +42,8 @@ def test_halt_and_ban():
 
         _connection = send_fault(node, "request", "abort")
         halt = wait_for_fault("halted", *target)
-        assert "poison.Fault" in halt["description"] and "effects of that invocation" in halt["risk"]
+        assert "poison.Fault" in halt["description"] and "effects of what a skip covers" in halt["risk"]
+        assert "rejects the request" in halt["remedies"][0] and "another halt" in halt["remedies"][0]
         assert (node.status()["state"], node.status()["reason"]) == ("needs_operator", "halted")
         status = capture(lockstep, "cluster", "status", *target).stdout
         assert "needs an operator: halted" in status and f"next: {lockstep} recover --admin" in status
@@ -53,6 +54,7 @@ def test_halt_and_ban():
 
     with serve("data", on_crash="skip") as node:
         target = "--admin", node.addresses["admin"]
+        run(*remedy(wait_for_fault("banned", *target), "recover unban"))
         _connection = send_fault(node, "request", "wild")
         wait_for_fault("skipped", *target)
         ban = wait_for_fault("banned", *target)

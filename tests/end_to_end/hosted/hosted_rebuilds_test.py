@@ -22,7 +22,7 @@ def early_checkpoints(work):
 
 
 def command(node, message, key=1, **fields):
-    verb = "send" if message in ("Grow", "Stop") else "query"
+    verb = "send" if message in ("Grow", "Stop", "Insist") else "query"
     return node.client_command(verb, f"hosted.Cache/{key}", f"hosted.{message}", json.dumps(fields))
 
 
@@ -79,6 +79,18 @@ def test_a_client_that_keeps_causing_slow_rebuilds_is_banned():
                 break
         node.wait_log("keeps causing rebuilds")
         assert ask(node, "GetSize") == 5
+
+
+def test_a_call_that_keeps_causing_slow_rebuilds_is_banned():
+    os.environ["HOSTED_FAULT"] = "slow_rebuild"
+    with serve(program, "data") as node:
+        ask(node, "Grow", kib=5)
+        run(*command(node, "Insist", 2))
+        node.wait("the calls are rejected", lambda: node.metrics()['lockstep_traps_total{kind="skipped"}'] > 10)
+
+        ban = node.wait("the ban is listed", lambda: node.status()["bans"])[0]
+        assert ban["cause"] == "rebuilds" and "rebuilds" in ban["description"] and "crash" not in ban["description"]
+        assert ask(node, "Grow", kib=1) == 6  # The ban spares the clients.
 
 
 @pytest.mark.parametrize("how", ["Loop", "Throw", "Assert", "Abort"])

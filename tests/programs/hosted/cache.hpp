@@ -13,6 +13,7 @@
 
 #include <array>
 #include <cassert>
+#include <chrono>
 #include <cstdint>
 #include <cstdlib>
 #include <ctime>
@@ -78,7 +79,9 @@ struct Blocks {
 
 struct Cache {
   static constexpr auto name = "hosted.Cache";
-  using Accepts = lockstep::Accepts<Grow, GetSize, SumSizes, Scan, Stop>;
+  using Accepts = lockstep::Accepts<Grow, GetSize, SumSizes, Scan, Stop, Insist>;
+  using Receives = lockstep::Receives<Tick>;
+  using Calls = lockstep::Calls<lockstep::Call<Grow, CacheSize>>;
 
   lockstep::Hosted<Blocks> memory;
 
@@ -90,6 +93,10 @@ struct Cache {
     if (grow.refuses()) return cx.refuse<CacheSize>(kib);
     cx.reply<CacheSize>(kib);
   }
+  void on(const Insist&, lockstep::Context& cx) { cx.every<Tick>(std::chrono::milliseconds(20)); }
+  void on(const Tick&, lockstep::Context& cx) { cx.call<Grow>(lockstep::ref<Cache>(1), 1U, true); }
+  void answered(const Grow&, const CacheSize&, lockstep::Context&) {}
+  void failed(const Grow&, lockstep::TrapKind, lockstep::Context&) {}
   void on(const Stop&, lockstep::Context& cx) { cx.stop(); }
   void on(const GetSize&, lockstep::Query& q) const { q.reply<CacheSize>(memory->blocks.size()); }
   void on(const Scan& scan, lockstep::GlobalQuery& q) const {

@@ -123,6 +123,7 @@ struct Faulty {
     if (where == "timer") cx.after<Strike>(std::chrono::milliseconds(20), how);
     if (where == "call" || where == "answered" || where == "failed") cx.call<Work>(other, where, how);
     if (where == "calling_beat") cx.every<Beat>(std::chrono::milliseconds(20), "call");
+    if (where == "sending_beat") cx.every<Beat>(std::chrono::milliseconds(20), "send");
     if (where == "beat") cx.every<Beat>(std::chrono::milliseconds(20), how);
     cx.reply<Sum>(0);
   }
@@ -130,6 +131,7 @@ struct Faulty {
   void on(const Beat& beat, lockstep::Context& cx) {
     if (beat.how()->string_view() == "call")
       return cx.call<Work>(lockstep::ref<Faulty>(cx.self().key), "call", "abort");
+    if (beat.how()->string_view() == "send") return cx.send<Strike>(lockstep::ref<Faulty>(2), "wild");
     if (++beats == 4) misbehave(beat.how()->string_view());
   }
 

@@ -4,8 +4,8 @@
 #include <execinfo.h>
 
 #include <cstdio>
-#include <cstdlib>
 
+#include "base/abort_process.hpp"
 #include "base/audit.hpp"
 #include "base/log.hpp"
 
@@ -25,7 +25,7 @@ void assertion_failed(const char* condition, const char* cause, const char* file
   void* frames[48];
   backtrace_symbols_fd(frames, backtrace(frames, 48), crash_report_descriptor());
   flush_log();
-  std::abort();
+  abort_process();
 }
 
 }  // namespace lockstep

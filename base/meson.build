@@ -12,6 +12,7 @@ if host_machine.cpu_family() == 'x86_64'
 endif
 
 base_sources = files(
+  'abort_process.cpp',
   'assert.cpp',
   'clock.cpp',
   'digest.cpp',

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "lockstep/group_link.hpp"
+#include "base/abort_process.hpp"
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
@@ -210,7 +211,7 @@ struct TestKitCore::Core final : Simulation::Listener {
     if (text.empty()) return;
     if (handler) return handler("lockstep test kit: " + text);
     std::fprintf(stderr, "lockstep test kit: %s\n", text.c_str());
-    std::abort();
+    abort_process();
   }
 
   const Application application;

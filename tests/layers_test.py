@@ -160,3 +160,21 @@ def test_prefetches_use_the_wrappers():
     sources = [source for folder in " ".join(LAYERS[""]).split() for source in (ROOT / folder).rglob("*.[ch]pp")]
     users = {source.name for source in sources if "__builtin_prefetch" in source.read_text()}
     assert users == {"cpu.hpp", "prefetch_line.hpp"}
+
+
+def test_lockstep_never_ends_the_process_with_a_call_that_traps():
+    """In a handler, these calls would turn a fault of one host into a trap, and the member would diverge."""
+    call = re.compile(r"(?<![\w.>:])(?:(?:std)?::)?(?:abort\(\)|terminate\(\)|(?:assert|exit|quick_exit)\([^)])")
+    assert call.search("std::abort();") and call.search("::exit(1);") and call.search("assert(ok);")
+
+    wrong = []
+    for folder in " ".join(LAYERS[""]).split():
+        for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
+            path = str(source.relative_to(ROOT))
+            if is_test_code(path) or path.startswith(("examples/", "demos/")):
+                continue
+            for number, line in enumerate(source.read_text().splitlines(), 1):
+                code = re.sub(r'"(?:\\.|[^"\\])*"|//.*', "", line)
+                if call.search(code) and not line.startswith('extern "C"'):
+                    wrong.append(f"{path}:{number}")
+    assert not wrong, "use abort_process(), LOCKSTEP_ASSERT or std::_Exit() instead"

@@ -21,6 +21,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/abort_process.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/found_entries.hpp"
@@ -358,7 +359,7 @@ std::terminate_handler previous_terminate = nullptr;
     log(LogLevel::error, "executor", "std::terminate() was called for an exception: {}", what);
   } catch (...) {  // It has no text to show.
   }
-  std::abort();
+  abort_process();
 }
 
 /// Reports a call to quick_exit() as a crash. The process normally survives a crash in a query, but not here, because
@@ -430,7 +431,7 @@ void end_after_crash(int signal) {
 
   std::signal(signal, SIG_DFL);
   raise(signal);
-  std::abort();
+  abort_process();
 }
 
 PreparedThread prepare_thread_for_crashes() {
@@ -496,14 +497,14 @@ std::string describe_skip(const Application& application, const Skip& skip, bool
 extern "C" void exit(int status) noexcept {
   lockstep::crash_if_in_user_code();
   reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);
-  std::abort();
+  abort_process();
 }
 
 // Code from g++ calls this function when it finds a zero divisor. The runtime of a sanitizer may replace it.
 extern "C" [[gnu::weak]] void __ubsan_handle_divrem_overflow_abort(void*, void*, void*) {
   if (lockstep::can_trap()) lockstep::jump_to_landing(lockstep::TrapKind::division_by_zero, "");
   raise(SIGFPE);
-  std::abort();
+  abort_process();
 }
 
 // Code from g++ calls this function when a floating-point number does not fit in an integer.
@@ -518,14 +519,14 @@ extern "C" [[gnu::weak]] void __ubsan_handle_float_cast_overflow_abort(void* che
   trap_at(TrapKind::float_conversion, "check the range before the conversion", file, place.line);
   log(LogLevel::error, "program", "{}:{}: {}", file, place.line, trap_text(TrapKind::float_conversion));
   flush_log();
-  std::abort();
+  abort_process();
 }
 
 // Override the functions behind assert() and the assertions of libstdc++.
 extern "C" void __assert_fail(const char* condition, const char* file, unsigned line, const char* function) noexcept {
   lockstep::trap_at(lockstep::TrapKind::assertion, condition, file, line);
   reinterpret_cast<decltype(&__assert_fail)>(dlsym(RTLD_NEXT, "__assert_fail"))(condition, file, line, function);
-  std::abort();
+  abort_process();
 }
 
 namespace std {

@@ -13,6 +13,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/abort_process.hpp"
 #include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
 #include "base/shared_memory.hpp"
@@ -42,7 +43,7 @@ std::byte* require_memory(void* memory, std::size_t size) {
   if (memory != nullptr && memory != MAP_FAILED) return static_cast<std::byte*>(memory);
   log(LogLevel::error, "memory",
       "cannot allocate {} bytes for actor state; give the node more memory or raise `ulimit -v`", size);
-  std::abort();
+  abort_process();
 }
 
 void free_to_heap(std::span<std::byte> bytes) {

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 
@@ -72,7 +73,10 @@ class StandaloneArena final : private ArenaOwner {
 
  private:
   void begin_step() { static_cast<void>(arena_.begin_step(0)); }
-  ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // Unreachable: fully preallocated.
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override {
+    LOCKSTEP_ASSERT(false, "a standalone arena must be fully preallocated");
+    return {};
+  }
 
   struct FreePages {
     void operator()(std::byte* pages) const { ::operator delete[](pages, std::align_val_t{page_bytes}); }

@@ -12,6 +12,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/abort_process.hpp"
 #include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -77,7 +78,7 @@ void BackgroundDisk::free_gradually(FileId file) {
 
 void BackgroundDisk::reject() {
   LOCKSTEP_ASSERT(false, "background work must use only blocking Disk calls");
-  std::abort();
+  abort_process();
 }
 
 DiskThreads::DiskThreads(const std::string& name, unsigned threads, std::function<void()> notify)

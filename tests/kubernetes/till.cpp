@@ -12,6 +12,11 @@
 
 namespace till {
 
+/// Writes through a wild pointer.
+void crash() {
+  *reinterpret_cast<volatile int*>(0x4000'0000) = 1;
+}
+
 struct Till {
   static constexpr auto name = "till.Till";
   using Accepts = lockstep::Accepts<Deposit, CrashA, CrashB, CrashC, Diverge>;
@@ -22,9 +27,9 @@ struct Till {
   void on(const Deposit&, lockstep::Context& cx) { cx.reply<Count>(++deposits); }
 
   // A type of request is banned after its crash, so each crash needs its own.
-  void on(const CrashA&, lockstep::Context&) { std::abort(); }
-  void on(const CrashB&, lockstep::Context&) { std::abort(); }
-  void on(const CrashC&, lockstep::Context&) { std::abort(); }
+  void on(const CrashA&, lockstep::Context&) { crash(); }
+  void on(const CrashB&, lockstep::Context&) { crash(); }
+  void on(const CrashC&, lockstep::Context&) { crash(); }
 
   void on(const Diverge& message, lockstep::Context&) {
     const char* const member = std::getenv("LOCKSTEP_CLUSTER_NODE");

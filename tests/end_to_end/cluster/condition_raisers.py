@@ -177,7 +177,7 @@ def halted(site):
     """The handler crashes on every host if the subject has led, and otherwise only on the subject's host."""
     site.open({"node.on_crash": "halt"})
     if site.role in ("standalone", "leader"):
-        fault(site, "request", "abort")
+        fault(site, "request", "wild")
         select_subject_with(site, "halted")
         site.follow(expect(site, "halted", besides=["no_leader"], rejects=True), "recover skip")
         return site.follow(expect(site, "banned"), "recover unban")
@@ -542,7 +542,7 @@ def wide_ban(site):
 @raiser()
 def skipped(site):
     site.open()
-    fault(site, "request", "abort")
+    fault(site, "request", "wild")
     told(expect(site, "skipped"), "ship a build that fixes the handler")
     site.upgrade()
 
@@ -550,7 +550,7 @@ def skipped(site):
 @raiser()
 def banned(site):
     site.open()
-    fault(site, "request", "abort")
+    fault(site, "request", "wild")
     site.follow(expect(site, "banned", besides=["skipped"]), "recover unban")
     expect_cleared(site, "banned")
     site.upgrade()  # This clears `skipped`.

@@ -66,7 +66,7 @@ def test_a_memory_fault_outlasts_a_restart_that_no_operator_made(work, role, cau
         if cause == "upgrade":
             site.upgrade()
         else:
-            fault(site, "request", "abort")
+            fault(site, "request", "wild")
             site.node.wait_log("the process has restarted itself after a crash")
 
         expect(site, "memory_fault", besides=["banned", "skipped"])

@@ -31,7 +31,7 @@ def process_traits(node):
     return [line for line in lines if line.startswith(("Name:", "Cpus_allowed:", "Max data size"))]
 
 
-@pytest.mark.parametrize("how", ["abort", "wild", "recurse", "exit", "loop"])
+@pytest.mark.parametrize("how", ["raise_abort", "wild", "recurse", "loop"])
 def test_node_serves_again_on_the_same_ports(how):
     timeout_ms = 500 if how == "loop" else 100_000
     with serve("data", timeout_ms=timeout_ms, on_crash="skip", env={"LOCKSTEP_THREADS_PIN": "true"}) as node:
@@ -49,7 +49,7 @@ def test_node_serves_again_on_the_same_ports(how):
 
 def test_restarts_end_at_the_halt():
     with serve("data", on_crash="halt") as node:
-        _connection = send_fault(node, "request", "abort")
+        _connection = send_fault(node, "request", "wild")
         node.wait("the node halts", lambda: "halted" in node.try_status())
         assert node.log_text().count(restart_line) == 2
         node.stop()
@@ -58,15 +58,15 @@ def test_restarts_end_at_the_halt():
 def test_restarted_node_that_cannot_start_exits():
     with serve("data") as node:
         Path("data.toml").write_text("unknown = 1\n")
-        _connection = send_fault(node, "request", "abort")
+        _connection = send_fault(node, "request", "wild")
         node.finish(status=2)
     serve_fails(2, ["unknown"], poison, "data", "--config", "data.toml")
 
 
 def test_setting_lets_the_process_end():
     with serve("data", env={"LOCKSTEP_NODE_RESTART_AFTER_CRASH": "false"}) as node:
-        _connection = send_fault(node, "request", "abort")
-        node.finish(status=-signal.SIGABRT)
+        _connection = send_fault(node, "request", "wild")
+        node.finish(status=-signal.SIGSEGV)
 
 
 def test_cluster_skips_a_crashing_request(new_cluster):

@@ -28,7 +28,7 @@ def queries_fail_alone(cluster):
         return cluster.wait("the query runs", lambda: "suspended" not in (reply := poison_probe(node, how)) and reply)
 
     def attack(node):
-        for how in ("wild", "arithmetic", "abort", "terminate", "exit", "recurse", "recurse_in_malloc"):
+        for how in ("wild", "arithmetic", "raise_abort", "recurse", "recurse_in_malloc"):
             cluster.wait(f"the query fails: {how}", lambda: "query handler crashed" in probe(node, how))
         for how in ("loop", "sleep", *["loop_in_malloc"] * 4):
             assert "time limit" in probe(node, how), how

@@ -143,7 +143,7 @@ def test_a_crash_is_skipped_and_its_request_is_banned(data):
 
 
 def test_a_handler_that_a_timer_calls_is_banned_until_an_operator_ends_the_ban(data):
-    invocation = crash_twice(data, "calling_beat", "abort", SIGABRT)
+    invocation = crash_twice(data, "calling_beat", "wild", SIGSEGV)
     with serve(data, on_crash="skip") as node:
         node.wait("the timer's calls fail", lambda: node.metrics()['lockstep_traps_total{kind="skipped"}'] > 10)
         assert "is banned on one actor" in node.status()["alerts"][-1]
@@ -303,9 +303,9 @@ def test_every_handler_can_be_skipped(data):
         ("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
         ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
         ("timer", "arithmetic", SIGFPE, "(timer poison.Strike to faulty/1)", "arithmetic fault"),
-        ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
-        ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()", "exception:  [31mred"),
-        ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
+        ("start", "wild", SIGSEGV, "start(), run before actor message poison.Strike to faulty/13", "segmentation"),
+        ("call", "wild", SIGSEGV, "poison.Work to faulty/2", "segmentation fault"),
+        ("answered", "raise_abort", SIGABRT, "(answer for call poison.Work to faulty/1)", "abort signal"),
         ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault"),
     ):
         run(lockstep, "recover", "skip", crash_twice(data, *case), "--data", data)

@@ -40,7 +40,7 @@ def test_halt_and_ban():
         target = "--admin", node.addresses["admin"]
         wait_until_repaired(*target)
 
-        _connection = send_fault(node, "request", "abort")
+        _connection = send_fault(node, "request", "wild")
         halt = wait_for_fault("halted", *target)
         assert "poison.Fault" in halt["description"] and "effects of what a skip covers" in halt["risk"]
         assert "rejects the request" in halt["remedies"][0] and "another halt" in halt["remedies"][0]

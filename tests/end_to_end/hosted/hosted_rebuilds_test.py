@@ -93,7 +93,7 @@ def test_a_call_that_keeps_causing_slow_rebuilds_is_banned():
         assert ask(node, "Grow", kib=1) == 6  # The ban spares the clients.
 
 
-@pytest.mark.parametrize("how", ["Loop", "Throw", "Assert", "Abort"])
+@pytest.mark.parametrize("how", ["Loop", "Throw", "Assert", "Abort", "Crash"])
 def test_an_object_is_not_used_after_a_query_has_failed_in_it(how):
     with serve(program, "data", settings={"threads.query_timeout_ms": 100, "threads.executors": 2}) as node:
         for key in 1, 2, 3:

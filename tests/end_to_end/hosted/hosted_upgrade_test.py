@@ -156,9 +156,9 @@ def test_one_skip_covers_all_saves_that_crash(monkeypatch):
     for key in 1, 2, 3:
         trade(node, key, price=666)
     node.process.terminate()
-    node.finish(-signal.SIGABRT)
+    node.finish(-signal.SIGSEGV)
     assert "save of the hosted objects of hosted.Book/" in node.log_text()
-    capture(first, "serve", "--data", "data", *any_ports, status=-signal.SIGABRT)
+    capture(first, "serve", "--data", "data", *any_ports, status=-signal.SIGSEGV)
     with start() as node:
         assert "fix save() or the constructor" in node.log_text()
         trade(node, 4)

@@ -64,7 +64,7 @@ def crash_without_files(work, how):
     return node
 
 
-@pytest.mark.parametrize("how", ["wild", "abort", "exit", "recurse", "loop"])
+@pytest.mark.parametrize("how", ["wild", "raise_abort", "recurse", "loop"])
 def test_a_crash_does_not_end_the_node(work, how):
     with crash_without_files(work, how) as node:
         node.wait_log("undoes that handler")

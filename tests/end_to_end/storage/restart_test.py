@@ -5,7 +5,7 @@ import os
 import re
 import shutil
 from pathlib import Path
-from signal import SIGABRT
+from signal import SIGSEGV
 
 import pytest
 
@@ -111,7 +111,7 @@ def test_another_build_reads_the_listed_snapshot_and_the_later_journal_once(work
 
 
 def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later():
-    invocation = poison_node.crash_twice("data", "calling_beat", "abort", SIGABRT)
+    invocation = poison_node.crash_twice("data", "calling_beat", "wild", SIGSEGV)
     with poison_node.serve("data", on_crash="skip") as node:
         node.stop()
     options = {"on_crash": "skip", "env": {"POISON_FIXED": "1"}}

@@ -116,7 +116,7 @@ def test_a_shadow_applies_the_skips_of_a_node_that_has_crashed():
         shadow.wait_metric("invocations_total", 1)
         with pytest.raises(ConnectionError):
             deposit(node, fatal_amount)
-        node.finish(-signal.SIGABRT)
+        node.finish(-signal.SIGSEGV)
     shadow.wait_metric("comparing", 0)
     (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", node.log_text())
     run(first, "recover", "skip", invocation, "--data", "data", "--confirm")

@@ -60,6 +60,7 @@ struct Blocks {
     if (how == Failure::Lock) library_lock.lock();
     if (how == Failure::Throw) throw std::runtime_error("cannot scan");
     if (how == Failure::Abort) std::abort();
+    if (how == Failure::Crash) write_through_wild_pointer();
     assert(how != Failure::Assert);
     for (volatile bool is_endless = true; is_endless;) continue;
   }

@@ -4,7 +4,7 @@
 /// The faults that plant.sed puts into the book. The environment variable HOSTED_FAULT selects one.
 ///
 ///     newest_first             Release 1 fills orders as release 2 does.
-///     cannot_save              If the best bid is 13, save() throws. If it is 666, save() aborts.
+///     cannot_save              If the best bid is 13, save() throws. If it is 666, save() crashes.
 ///     cannot_load              The constructor of release 2 throws if the saved form has orders.
 ///     lost_unit                A partial fill of a paired order takes one unit too many from it.
 ///     lost_turnover            The constructor ignores the turnover.
@@ -32,10 +32,14 @@ inline const std::string_view fault = [] {
   return name == nullptr ? "" : name;
 }();
 
+inline void write_through_wild_pointer() {
+  *reinterpret_cast<volatile int*>(0x4000'0000) = 1;
+}
+
 inline void before_save(std::int64_t best_bid) {
   if (fault != "cannot_save") return;
   if (best_bid == 13) throw std::runtime_error("an unlucky price");
-  if (best_bid == 666) std::abort();
+  if (best_bid == 666) write_through_wild_pointer();
 }
 
 inline void before_construction(std::uint64_t orders) {

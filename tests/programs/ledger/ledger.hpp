@@ -73,7 +73,7 @@ struct Branch {
 
   void on(const Deposit& m, lockstep::Context& cx) {
     if (Release == 1 && m.amount() == fatal_amount) {
-      if (std::getenv("LEDGER_CRASHES") != nullptr) std::abort();
+      if (std::getenv("LEDGER_CRASHES") != nullptr) *reinterpret_cast<volatile int*>(0x4000'0000) = 1;
       throw std::invalid_argument("invalid amount");
     }
     ++counters.requests;

@@ -102,7 +102,7 @@ struct Patient {
 
   void suffer_from_host() {
     if (host_has("differs")) ++plain;
-    if (host_has("crashes")) std::abort();
+    if (host_has("crashes")) poison::misbehave("wild");
     if (host_has("read-only-journal")) make_read_only("seg-");
     if (host_has("read-only-hash-log")) make_read_only("hashlog");
     if (host_has("read-only-actor-log")) make_read_only("actors.log");

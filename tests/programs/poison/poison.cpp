@@ -30,6 +30,7 @@ struct Adder {
   static constexpr std::int64_t dangling_value = -663;  // The handler writes to a removed element.
   static constexpr std::int64_t growth_value = -662;    // The handler uses over half of the arena.
   static constexpr std::int64_t forging_value = -661;  // The handler gives a Vector more elements than its block holds.
+  static constexpr std::int64_t aborting_value = -660;  // The handler calls abort().
 
   std::int64_t sum = 0;
   lockstep::Vector<std::int64_t> scratch;
@@ -39,6 +40,7 @@ struct Adder {
     if (message.value() == trap_value) throw std::invalid_argument("trap value");
     if (message.value() == crash_value && std::getenv("POISON_FIXED") == nullptr) std::raise(SIGSEGV);
     if (message.value() == host_value && std::getenv("POISON_HOST_DIFFERS") != nullptr) ++sum;
+    if (message.value() == aborting_value) std::abort();
     sum += message.value();
     if (message.value() == dangling_value) {
       std::int64_t& removed = scratch.emplace_back();

@@ -99,6 +99,7 @@ runtime_cold_sources = files(
   'crash/bans.cpp',
   'crash/crash_handler.cpp',
   'crash/crash_marker.cpp',
+  'crash/host_faults.cpp',
   'crash/query_bans.cpp',
   'crash/skip_policy.cpp',
   'crash/slow_handlers.cpp',

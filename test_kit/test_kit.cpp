@@ -13,8 +13,8 @@
 #include <string>
 #include <vector>
 
-#include "lockstep/group_link.hpp"
 #include "base/abort_process.hpp"
+#include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"

@@ -30,7 +30,7 @@ enum class TrapKind : std::uint8_t {
   bad_answer = 13,        ///< The answer to a call was missing, repeated, too large or of the wrong type.
   invalid_key = 14,       ///< The key is outside the actor type's `Keys`.
   open_calls = 15,        ///< The actor called stop() while it still awaited the result of a call().
-  query_crashed = 17,     ///< The query handler raised a fatal signal or called exit().
+  query_crashed = 17,     ///< The query handler raised a fatal signal.
   query_timeout = 18,     ///< The query handler exceeded its time limit.
   query_suspended = 19,   ///< The node rejected the query, because its handler has crashed or timed out too often.
   message_flood = 20,     ///< The messages caused by one request or timer exceeded cascade_bytes.

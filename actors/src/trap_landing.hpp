@@ -35,9 +35,9 @@ class ExceptionState {
   Globals saved_;
 };
 
-/// While a TrapLanding exists, a null dereference or a failed assert() on this thread sets detail::pending_trap() and
-/// jumps to `landing`. The jump runs no destructors, but it ends the TrapLanding. runtime/crash/crash_handler.hpp
-/// makes the jump.
+/// While a TrapLanding exists, a null dereference, a failed assert() or an abort() on this thread sets
+/// detail::pending_trap() and jumps to `landing`. The jump runs no destructors, but it ends the TrapLanding.
+/// runtime/crash/crash_handler.hpp makes the jump.
 class TrapLanding {
  public:
   explicit TrapLanding(sigjmp_buf& landing) { set(&landing); }
@@ -53,7 +53,7 @@ class TrapLanding {
   static inline constinit thread_local sigjmp_buf* current = nullptr;
 };
 
-/// Calls `code`. Returns false if a null dereference or a failed assert() ended it.
+/// Calls `code`. Returns false if a null dereference, a failed assert() or an abort() ended it.
 template <class Code>
 [[nodiscard]] bool run_with_landing(const Code& code) {
   sigjmp_buf buffer;

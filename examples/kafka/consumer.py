@@ -67,6 +67,7 @@ def is_caused_by_record(error):
     return error.code in ("malformed", "invalid_field", "too_large", "refused") or error.trap in (
         "exception",
         "assertion",
+        "aborted",
         "null_pointer",
     )
 

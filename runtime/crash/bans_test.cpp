@@ -72,7 +72,9 @@ TEST_CASE("the ban of a handler continues its skip on every member, and doubles"
 
 TEST_CASE("every ban that is listed is applied") {
   Bans bans;
-  const auto ban = [&](std::uint64_t key) { return bans.ban(HandlerBan{5, 6, key, key}, Bans::Cause::rebuilds, {}, 0); };
+  const auto ban = [&](std::uint64_t key) {
+    return bans.ban(HandlerBan{5, 6, key, key}, Bans::Cause::rebuilds, {}, 0);
+  };
   CHECK_FALSE(ban(0));
 
   lead(bans);

@@ -9,7 +9,6 @@
 #include <array>
 #include <atomic>
 #include <cassert>
-#include <cerrno>
 #include <csignal>
 #include <cstddef>
 #include <cstdint>
@@ -26,6 +25,7 @@
 #include "base/text.hpp"
 #include "lockstep/detail/found_entries.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
+#include "runtime/crash/host_faults.hpp"
 #include "runtime/crash/skip_policy.hpp"
 
 namespace lockstep {
@@ -93,12 +93,8 @@ void SignalStack::close_reserve() {
 namespace {
 
 constexpr std::pair<int, const char*> crash_causes[] = {
-    {SIGSEGV, "segmentation fault"},
-    {SIGBUS, "bus error"},
-    {SIGFPE, "arithmetic fault"},
-    {SIGILL, "illegal instruction"},
-    {SIGTRAP, "trap instruction"},
-    {SIGABRT, "call to abort() or std::terminate()"},
+    {SIGSEGV, "segmentation fault"},         {SIGBUS, "bus error"},         {SIGFPE, "arithmetic fault"},
+    {SIGILL, "illegal instruction"},         {SIGTRAP, "trap instruction"}, {SIGABRT, "abort signal"},
     {timeout_signal, "time limit exceeded"},
 };
 constexpr unsigned report_timeout_s = 20;
@@ -248,10 +244,9 @@ bool should_time_out(CrashContext& context) {
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
 }
 
-/// A fault after a failed malloc() is no trap, because a member with more memory would not have it. errno is zero when
-/// a handler starts.
+/// A fault after a failed allocation is no trap, because a member with more memory would not have it.
 [[nodiscard]] bool can_trap() {
-  return TrapLanding::current != nullptr && !is_handling_signal && errno != ENOMEM &&
+  return TrapLanding::current != nullptr && !is_handling_signal && !has_allocation_failed() &&
          (active_crash_context == nullptr || active_crash_context->signal == 0);
 }
 
@@ -338,35 +333,76 @@ void on_crash_signal(int signal, siginfo_t* info, void* registers) {
   is_handling_signal = false;
 }
 
-/// Turns an attempt by user code to exit into a crash. A child process that user code has forked may exit.
-void crash_if_in_user_code() {
+/// Makes an attempt to end the program a trap. Returns if no user code is running, or if the attempt may be particular
+/// to this member. Only some members rebuild a hosted object.
+void trap_as_aborted(const char* what) {
+  const bool is_rebuilding = active_crash_context != nullptr && active_crash_context->marker->is_paused();
+  if (!can_trap() || is_rebuilding || is_handling_bad_alloc() || is_in_signal_handler()) return;
+  jump_to_landing(TrapKind::aborted, what);
+}
+
+/// Aborts the process. The report of a crash in user code shows `cause`, which must be a string literal.
+[[noreturn]] void crash_with_cause(const char* cause) {
   CrashContext* const context = active_crash_context;
-  if (context == nullptr || context->marker->thread.load(std::memory_order_relaxed) != gettid()) return;
-  context->cause = "call to exit()";
-  raise(SIGABRT);
+  if (context != nullptr && context->cause == nullptr) context->cause = cause;
+  abort_process();
+}
+
+/// Returns false in a child process that user code has forked.
+bool is_in_user_code() {
+  if (TrapLanding::current != nullptr) return true;
+
+  const CrashContext* const context = active_crash_context;
+  return context != nullptr && context->marker->thread.load(std::memory_order_relaxed) == gettid();
+}
+
+/// Calls the C library's function `name`, unless user code is running.
+[[noreturn]] void exit_outside_user_code(const char* name, int status, const char* cause) {
+  if (is_in_user_code()) crash_with_cause(cause);
+  reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, name))(status);
+  abort_process();
+}
+
+/// Lets the child of a handler end like any process. It must neither continue as the executor nor record a crash.
+void on_fork_in_child() {
+  if (TrapLanding::current == nullptr) return;
+  TrapLanding::set(nullptr);
+  active_crash_context = nullptr;
+}
+
+/// Returns "std::terminate()" and the text of the current exception. The result is valid until the thread's next call.
+const char* describe_terminate() {
+  // The text can exceed the limit, so that TrapReporter cuts it between two characters.
+  static constinit thread_local std::array<char, TrapReport::max_what_bytes + 2> text{};
+  format_c_string(text, "std::terminate()");
+
+  try {
+    if (std::current_exception()) throw;
+  } catch (const std::exception& error) {
+    format_c_string(text, "std::terminate() was called for an exception: {}", error.what());
+  } catch (...) {  // It has no text to show.
+  }
+
+  blank_controls({text.data(), std::string_view(text.data()).size()});
+  return text.data();
 }
 
 std::terminate_handler previous_terminate = nullptr;
 
 /// Replaces the default handler in user code, because that one prints what() with its control characters.
 [[noreturn]] void on_terminate() {
-  if (active_crash_context == nullptr) previous_terminate();
-  try {
-    if (std::current_exception()) throw;
-  } catch (const std::exception& error) {
-    std::string what = error.what();
-    blank_controls(what);
-    log(LogLevel::error, "executor", "std::terminate() was called for an exception: {}", what);
-  } catch (...) {  // It has no text to show.
-  }
-  abort_process();
+  if (!is_in_user_code()) previous_terminate();
+
+  const char* const what = describe_terminate();
+  trap_as_aborted(what);
+
+  if (std::current_exception()) log(LogLevel::error, "executor", "{}", what);
+  crash_with_cause("call to std::terminate()");
 }
 
-/// Reports a call to quick_exit() as a crash. The process normally survives a crash in a query, but not here, because
-/// the C library has begun to shut down.
-void on_quick_exit() {
-  if (active_crash_context != nullptr) active_crash_context->recovery = nullptr;
-  crash_if_in_user_code();
+void install_process_hooks() {
+  previous_terminate = std::set_terminate(on_terminate);
+  pthread_atfork(nullptr, nullptr, on_fork_in_child);
 }
 
 }  // namespace
@@ -397,6 +433,10 @@ Crash record_crash(CrashContext& context) {
 }
 
 void catch_faults() {
+  watch_allocations();
+  static std::once_flag once;
+  std::call_once(once, install_process_hooks);
+
   static std::mutex mutex;
   const std::lock_guard lock(mutex);
   struct sigaction action{};
@@ -416,9 +456,7 @@ void catch_faults() {
 
 void install_crash_handler() {
   catch_faults();
-  if (has_crash_handler.exchange(true, std::memory_order_relaxed)) return;
-  std::at_quick_exit(on_quick_exit);
-  previous_terminate = std::set_terminate(on_terminate);
+  has_crash_handler.store(true, std::memory_order_relaxed);
 }
 
 void set_crash_restart(void (*restart)()) {
@@ -491,20 +529,30 @@ std::string describe_skip(const Application& application, const Skip& skip, bool
 
 }  // namespace lockstep
 
-// Overrides the C library's exit(), so that a call from user code is treated as a crash. The process must survive if
-// a query calls exit(). An atexit() handler would run too late for that, because exit() first destroys the thread-local
-// objects. _exit() is not overridden, because sanitizers intercept it.
+// Override the C library's functions that end the program. The linker exports a symbol that the C library also defines,
+// so shared libraries call these functions too. An atexit() handler would run too late, because exit() first destroys
+// the thread-local objects. _exit() is not overridden, because sanitizers intercept it.
+extern "C" void abort() noexcept {
+  using namespace lockstep;
+  if (can_trap() && !is_in_runtime_library(__builtin_return_address(0))) trap_as_aborted("abort()");
+  crash_with_cause("call to abort()");
+}
+
 extern "C" void exit(int status) noexcept {
-  lockstep::crash_if_in_user_code();
-  reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);
-  abort_process();
+  lockstep::trap_as_aborted("exit()");
+  lockstep::exit_outside_user_code("exit", status, "call to exit()");
+}
+
+extern "C" void quick_exit(int status) noexcept {
+  lockstep::trap_as_aborted("quick_exit()");
+  lockstep::exit_outside_user_code("quick_exit", status, "call to quick_exit()");
 }
 
 // Code from g++ calls this function when it finds a zero divisor. The runtime of a sanitizer may replace it.
 extern "C" [[gnu::weak]] void __ubsan_handle_divrem_overflow_abort(void*, void*, void*) {
   if (lockstep::can_trap()) lockstep::jump_to_landing(lockstep::TrapKind::division_by_zero, "");
   raise(SIGFPE);
-  abort_process();
+  lockstep::abort_process();
 }
 
 // Code from g++ calls this function when a floating-point number does not fit in an integer.
@@ -526,7 +574,7 @@ extern "C" [[gnu::weak]] void __ubsan_handle_float_cast_overflow_abort(void* che
 extern "C" void __assert_fail(const char* condition, const char* file, unsigned line, const char* function) noexcept {
   lockstep::trap_at(lockstep::TrapKind::assertion, condition, file, line);
   reinterpret_cast<decltype(&__assert_fail)>(dlsym(RTLD_NEXT, "__assert_fail"))(condition, file, line, function);
-  abort_process();
+  lockstep::abort_process();
 }
 
 namespace std {

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Handles fatal signals, calls to exit() and watchdog timeouts in user code.
+/// Handles fatal signals, calls to abort() or exit(), and watchdog timeouts in user code.
 ///
-/// A null dereference or a failed assert() has damaged no memory, so it becomes a trap (see TrapLanding). A query that
-/// fails in another way is abandoned too, because it has changed no state. Any other failure is recorded in the
-/// CrashFile and logged with a backtrace, and then ends the process. The crash is attributed only to the handler
-/// call on the failing thread. A signal from another process is not attributed to any handler call. If the node's files
-/// are gone, its memory may hold the only state, so the handler is undone and the process goes on.
+/// A null dereference, a failed assert(), abort() or exit() has damaged no memory, so it becomes a trap (see
+/// TrapLanding and host_faults.hpp). A query that fails in another way is abandoned too, because it has changed no
+/// state. Any other failure is recorded in the CrashFile and logged with a backtrace, and then ends the process. The
+/// crash is attributed only to the handler call on the failing thread. A signal from another process is not attributed
+/// to any handler call. If the node's files are gone, its memory may hold the only state, so the handler is undone and
+/// the process goes on.
 ///
 /// Neither the jump nor the log message is safe while the thread holds a lock of the C library. If a timeout or a stack
 /// overflow interrupts a library call, the signal handler therefore lets that call return first.

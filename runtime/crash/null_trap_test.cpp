@@ -4,7 +4,9 @@
 
 #include <cassert>
 #include <chrono>
+#include <cstdlib>
 #include <cstring>
+#include <exception>
 #include <utility>
 
 #include "lockstep/actor.hpp"
@@ -28,6 +30,10 @@ enum class Slip : std::uint32_t {
   unused_remainder,
   negative_to_unsigned,
   unused_nan_to_int,
+  abort,
+  terminate,
+  exit,
+  quick_exit,
   assertion,
   none
 };
@@ -73,6 +79,14 @@ std::uint64_t slip(const Do& m) {
       [[maybe_unused]] const auto number = static_cast<int>(0 / static_cast<float>(m.b()));
       return 0;
     }
+    case Slip::abort:
+      std::abort();
+    case Slip::terminate:
+      std::terminate();
+    case Slip::exit:
+      std::exit(1);
+    case Slip::quick_exit:
+      std::quick_exit(1);
     case Slip::assertion:
       assert(text != nullptr);
       return 0;
@@ -118,10 +132,11 @@ struct Viewer {
 TrapKind trap_of(Slip slip) {
   if (slip == Slip::division || slip == Slip::unused_remainder) return TrapKind::division_by_zero;
   if (slip == Slip::negative_to_unsigned || slip == Slip::unused_nan_to_int) return TrapKind::float_conversion;
+  if (slip >= Slip::abort && slip <= Slip::quick_exit) return TrapKind::aborted;
   return slip == Slip::assertion ? TrapKind::assertion : TrapKind::null_pointer;
 }
 
-TEST_CASE("a null dereference, arithmetic fault or failed assertion rolls back its handler and no other in the batch") {
+TEST_CASE("a null dereference, arithmetic fault, abort or failed assertion rolls back only its own handler") {
   TestKit<Careless, Viewer> kit;
   const auto send = [&](Slip slip) { kit.send<Do>(ref<Careless>(1), std::to_underlying(slip), 0U, 0U, absent); };
   for (std::uint32_t i = 0; Slip{i} != Slip::none; ++i) {
@@ -184,7 +199,7 @@ TEST_CASE("a null dereference while a log line is formatted does not affect the 
 }
 
 TEST_CASE("timers, callees and answered() trap in the same way") {
-  for (const Slip slip : {Slip::unused_read, Slip::assertion}) {
+  for (const Slip slip : {Slip::unused_read, Slip::assertion, Slip::abort}) {
     for (const Place place : {Place::timer, Place::callee, Place::answered}) {
       TestKit<Careless> kit;
       kit.send<Do>(ref<Careless>(1), std::to_underlying(slip), std::to_underlying(place), 0U, absent);

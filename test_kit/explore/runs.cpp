@@ -640,7 +640,8 @@ class Run final : Simulation::Listener {
 
   void on_trap(const TrapReport& trap) override {
     stop_probes();
-    const bool is_crash = trap.kind == TrapKind::null_pointer || trap.kind == TrapKind::assertion;
+    const bool is_crash =
+        trap.kind == TrapKind::null_pointer || trap.kind == TrapKind::assertion || trap.kind == TrapKind::aborted;
     const bool is_lost = is_unrepeated_ && environment_.reports_lost_messages && !is_short_of_memory();
     if (!is_crash && !is_lost && trap.outcome_handler.empty()) return;
     const char* const lost = transcript_.handler.kind == InvocationKind::timer ? "stuck timer" : "lost message";
@@ -875,7 +876,7 @@ class Child {
     if (hangs_) return handler_failure(application, *transcript_, "hang", "endless loop", "the handler did not return");
     const std::string cause = WIFSIGNALED(status) ? fmt::format("signal SIG{}, {}", sigabbrev_np(WTERMSIG(status)),
                                                                 sigdescr_np(WTERMSIG(status)))
-                                                  : "a call to exit()";
+                                                  : "a call to _exit()";
     if (transcript_->steps_taken.load(std::memory_order_relaxed) % 2 == 1)
       return handler_failure(application, *transcript_, "crash", "crash", cause);
     return {"crash", "crash outside a handler",

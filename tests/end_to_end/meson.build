@@ -30,6 +30,8 @@ end_to_end = {
   'clients/typed_python': [canvas, matching_engine],
   'clients/typescript_client': [bank, matching_engine, typescript],
   'clients/websocket': [bank, lockstep, typescript],
+  'cluster/abort': [poison, lockstep],
+  'cluster/abort_at_scale': [patients],
   'cluster/actor_log': [poison],
   'cluster/addresses': [bank, lockstep],
   'cluster/admin_access': [poison],
@@ -122,7 +124,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+campaigns = ['abort_at_scale', 'client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 # .ci/run has the folders cluster and storage, and these quick tests of the other folders.
 quick_tests = ['access', 'authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'file_modes',
   'hosted_book', 'http_gateway', 'ipc',

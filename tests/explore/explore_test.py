@@ -106,6 +106,7 @@ def test_a_seed_gives_the_same_search_at_other_addresses(name):
         ("clock", "nondeterminism"),
         ("global", "nondeterminism"),
         ("checksum", "trap"),
+        ("abort", "trap"),
         ("lost_timer", "lost_message"),
         ("lost_send", "lost_message"),
     ],

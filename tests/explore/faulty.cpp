@@ -44,6 +44,7 @@ struct Faulty {
     }
     if (m.value() != 2) return;
     if (has_bug("crash")) std::raise(SIGBUS);
+    if (has_bug("abort")) std::abort();
     if (has_bug("clock")) value = static_cast<std::uint64_t>(std::time(nullptr));
     if (has_bug("global")) value = ++pokes;
     for (volatile bool loops = has_bug("loop"); loops;) continue;

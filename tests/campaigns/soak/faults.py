@@ -188,13 +188,14 @@ def wait_unbanned(cluster):
 
 
 def careless_client(soak):
-    """For a minute, sends a request per second that dereferences null or fails an assertion."""
+    """For a minute, sends a request per second that dereferences null, fails an assertion or aborts."""
     cluster, leader = soak.cluster, wait_unbanned(soak.cluster)
     errors = soak.writer.client.errors
-    for fields, trap in 20 * (
+    for fields, trap in 15 * (
         ({}, "null_pointer"),
         ({"where": "request", "how": "null"}, "null_pointer"),
         ({"where": "request", "how": "assert"}, "assertion"),
+        ({"where": "request", "how": "abort"}, "aborted"),
     ):
         error = send_fault(cluster, leader, fields)
         assert error.get("trap") == trap, error

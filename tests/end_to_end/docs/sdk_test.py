@@ -202,6 +202,44 @@ def sdk_flags(pkg_config_path, *queries):
     return run("pkg-config", *queries, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
 
 
+def test_a_shared_library_that_ends_the_program_traps_with_each_linker(work, prefix, pkg_config_path):
+    """CMake and Meson take the same options from pkg-config."""
+    (work / "linked.c").write_text("#include <stdlib.h>\nvoid linked(void) { abort(); }")
+    (work / "opened.c").write_text("#include <stdlib.h>\nvoid opened(void) { quick_exit(1); }")
+    for name in "linked", "opened":
+        run(*compiler.split(), "-x", "c", "-shared", "-fPIC", f"{name}.c", "-o", f"{name}.so")
+
+    (work / "calls.fbs").write_text("namespace calls; table Linked {} table Opened {}")
+    (work / "main.cpp").write_text("""#include <dlfcn.h>
+        #include <lockstep/actor.hpp>
+        #include <lockstep/test_kit.hpp>
+        #include "calls_generated.h"
+        extern "C" void linked();
+        const auto opened = reinterpret_cast<void (*)()>(dlsym(dlopen("./opened.so", RTLD_NOW), "opened"));
+        struct Caller {
+          static constexpr auto name = "caller";
+          using Accepts = lockstep::Accepts<calls::Linked, calls::Opened>;
+          std::uint64_t unused = 0;
+          void on(const calls::Linked&, lockstep::Context&) { linked(); }
+          void on(const calls::Opened&, lockstep::Context&) { opened(); }
+        };
+        int main() {
+          lockstep::TestKit<Caller> kit;
+          kit.send<calls::Linked>(lockstep::ref<Caller>(1));
+          kit.expect_trap(lockstep::TrapKind::aborted);
+          kit.send<calls::Opened>(lockstep::ref<Caller>(1));
+          kit.expect_trap(lockstep::TrapKind::aborted);
+        }""")
+    run(prefix / "bin/lockstep-flatc", "calls.fbs")
+    run(*compiler.split(), "-std=c++23", *sdk_flags(pkg_config_path, "--cflags"), "-c", "main.cpp")
+
+    libraries = sdk_flags(pkg_config_path, "--libs")
+    for linker in "bfd", "gold", "lld", "mold":
+        if shutil.which(f"ld.{linker}"):
+            run(*compiler.split(), f"-fuse-ld={linker}", "-Wl,--gc-sections", "main.o", "./linked.so", *libraries)
+            run("./a.out")
+
+
 @pytest.fixture(params=[compiler, "clang++-19"])
 def each_compiler(request):
     if not shutil.which(request.param.split()[0]):

@@ -121,7 +121,7 @@ void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::opti
       !options_.bans->ban(*request, Bans::Cause::leak, current().id, delivery.stamp_ns))
     return;
   log(LogLevel::error, "executor",
-      "handlers have leaked over {} MiB in null dereferences and failed assertions; rejecting {} from principal {} for "
+      "handlers have leaked over {} MiB in traps that run no destructors; rejecting {} from principal {} for "
       "a while; fix the handler",
       Bans::leak_limit_bytes >> 20, context_.application->message_name(request->message_type), request->principal);
 }

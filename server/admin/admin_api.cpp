@@ -392,12 +392,13 @@ std::string describe_ban(const Application& application, const Bans::ActiveBan& 
   std::string scope = "for all users";
   if (const auto* const request = std::get_if<Skip::Request>(&ban.target))
     scope = has_token ? fmt::format("for principal {}", request->principal) : "for one principal";
-  if (const auto* const handler = std::get_if<HandlerBan>(&ban.target))
-    scope = handler->is_of_one_actor() ? "on one actor" : "on all actors";
+  const auto* const handler = std::get_if<HandlerBan>(&ban.target);
+  if (handler != nullptr) scope = handler->is_of_one_actor() ? "on one actor" : "on all actors";
+  const bool is_of_outcome = handler != nullptr && handler->kinds == delivery_kinds::outcome;
 
-  return fmt::format("{} to {} is banned {} for another {} s, because it {}", application.message_name(message_type),
-                     actor != nullptr ? actor->name : "?", scope, ban.left_ns / 1'000'000'000 + 1,
-                     ban_causes[std::to_underlying(ban.cause)].text);
+  return fmt::format("{}{} to {} is banned {} for another {} s, because it {}", is_of_outcome ? "the outcome of " : "",
+                     application.message_name(message_type), actor != nullptr ? actor->name : "?", scope,
+                     ban.left_ns / 1'000'000'000 + 1, ban_causes[std::to_underlying(ban.cause)].text);
 }
 
 void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status) {

@@ -179,8 +179,8 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::clock, object_bytes(ClockBody{1, 2, 3}), frames);
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
-  write_frame(PeerFrameKind::skip, object_bytes(Skip{{812, 5, 1}, {6, 7}, 815, 8, 9, 10, {11, 12, 13}, 14, {15}}),
-              frames);
+  const Skip skip{{812, 5, 1}, {6, 7}, 815, 8, 9, 10, {11, 12, 13}, 14, {15}, 17, SkipScope::requests, 1, 1};
+  write_frame(PeerFrameKind::skip, skip.bytes(), frames);
   write_frame(PeerFrameKind::skip_vote, object_bytes(SkipVote{1, 812, 811, 815, 2, {{812, 5, 1}}, 1, 1, 1, 1}), frames);
   for (const PeerFrameKind kind : {PeerFrameKind::served, PeerFrameKind::fenced})
     write_frame(kind, object_bytes(body_of(Checkpoint{64, 190, 17, {1, 2}, {3, 4}, {5, 6}})), frames);

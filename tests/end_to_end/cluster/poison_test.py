@@ -206,7 +206,7 @@ def test_a_lost_send_is_reported_and_the_third_needs_an_operator(data):
 
         advice = run(lockstep, "recover", "--admin", node.addresses["admin"], status=5)
         assert "a skip loses that sent message; warning: each further message" in advice, advice
-        assert advice.count('faulty/2 {"how":"wild"}') == 2, advice
+        assert advice.count('faulty/2 {"how": "wild"}') == 2, advice
         assert "wild" not in node.get("/status")
 
 
@@ -354,6 +354,7 @@ def test_second_skip_cancels_a_periodic_timer(data):
     run(lockstep, "recover", "skip", invocation, "--data", data)
     with serve(data) as node:
         assert poison_probe(node)["beats"] == 3
+        unban(node)
         # Start a new timer. If the old timer had not been cancelled, it would crash the node before the new one fires.
         assert send_fault(node, "beat", "none").read() == 0
         node.wait("the new timer fires", lambda: poison_probe(node)["beats"] > 4)

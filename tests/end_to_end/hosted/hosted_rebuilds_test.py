@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, capture, run
+from node import Process, capture, run, wait_until
 from programs import hosted, lockstep
 from support import fails, journal_records, run_json, serve, serve_fails
 
@@ -88,7 +88,7 @@ def test_a_call_that_keeps_causing_slow_rebuilds_is_banned():
         run(*command(node, "Insist", 2))
         node.wait("the calls are rejected", lambda: node.metrics()['lockstep_traps_total{kind="skipped"}'] > 10)
 
-        ban = node.wait("the ban is listed", lambda: node.status()["bans"])[0]
+        ban = wait_until("the ban is listed", lambda: node.status()["bans"], node.log_text)[0]
         assert ban["cause"] == "rebuilds" and "rebuilds" in ban["description"] and "crash" not in ban["description"]
         assert ask(node, "Grow", kib=1) == 6  # The ban spares the clients.
 

@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-# The SDK compiles actor code with these options, and with no option that determinism does not need.
+# The SDK compiles actor code with these options, and with no option that determinism or a trap's source line does not need.
 #
 # The first ones make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such
 # checks cost a third more instructions, so it keeps every load in its place instead. Both check each divisor, and each
 # conversion of a float to an integer. clang must call the SDK's fmin() and fmax(), because its inline versions return
-# either zero.
+# either zero. With tail merging or cross-jumping, g++ would give all equal traps of a function one source line.
 arithmetic_checks = 'integer-divide-by-zero,float-cast-overflow'
 determinism_args = {
   'clang': ['-fsanitize=null,' + arithmetic_checks, '-fsanitize-trap=null,' + arithmetic_checks,
     '-fno-builtin-fmin', '-fno-builtin-fminf', '-fno-builtin-fmax', '-fno-builtin-fmaxf',
     '-D__builtin_fminf=fminf', '-D__builtin_fmaxf=fmaxf'],
   'gcc': ['-fno-delete-null-pointer-checks', '-fnon-call-exceptions', '-fno-delete-dead-exceptions', '-fno-tree-sink',
+    '-fno-tree-tail-merge', '-fno-crossjumping',
     '-fsanitize=' + arithmetic_checks, '-fno-sanitize-recover=' + arithmetic_checks,
     '-DLOCKSTEP_INLINES_FLATBUFFERS'],  # See lockstep/detail/flatbuffers.hpp.
 }

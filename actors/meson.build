@@ -6,6 +6,7 @@ actors_sources = files(
   'src/log_sink.cpp',
   'src/min_max.cpp',
   'src/sort_key.cpp',
+  'src/trap_stack.cpp',
   'src/containers/elements.cpp',
   'src/containers/event_log.cpp',
   'src/containers/hash_buckets.cpp',

@@ -103,6 +103,7 @@ runtime_cold_sources = files(
   'crash/query_bans.cpp',
   'crash/skip_policy.cpp',
   'crash/slow_handlers.cpp',
+  'crash/source_finder.cpp',
   'crash/symbolizer.cpp',
   'crash/watchdog.cpp',
   'executor/diagnostics/actor_metrics.cpp',

@@ -18,6 +18,8 @@
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/handlers/handler_environment.hpp"
 #include "runtime/executor/indexes/metric_sums.hpp"
@@ -32,7 +34,13 @@ namespace {
 constexpr std::size_t test_ring_bytes = std::size_t{2} << 20U;
 
 struct LinesToStderr final : LogSink {
-  void write(std::string_view line) override { std::fwrite(line.data(), 1, line.size(), stderr); }
+  void write(std::string_view line) override {
+    line.remove_suffix(1);  // The newline.
+    const std::string text = fmt::format("{}{}\n", line, source_suffix(std::exchange(trap_source, {})));
+    std::fwrite(text.data(), 1, text.size(), stderr);
+  }
+
+  std::string trap_source;  ///< Set if the next line reports a trap.
 };
 
 struct KeptTraps {
@@ -41,8 +49,10 @@ struct KeptTraps {
   [[nodiscard]] std::string note(std::optional<std::uint64_t> request) const {
     if (all.empty()) return "";
     const auto own = std::find_if(all.rbegin(), all.rend(), [&](const auto& trap) { return trap.request == request; });
-    std::string line(trap_line(own != all.rend() ? *own : all.back()).text());
+    const TrapReport& trap = own != all.rend() ? *own : all.back();
+    std::string line(trap_line(trap).text());
     line.pop_back();  // Removes the newline.
+    line += source_suffix(trap.source);
     return (own != all.rend() ? "; seq " : "; the last trap was at seq ") + line;
   }
 
@@ -96,11 +106,20 @@ struct TestKitCore::Core final : Simulation::Listener {
         replies(test_ring_bytes, effect_bytes(message_bytes_limit)),
         queries(test_ring_bytes, effect_bytes(message_bytes_limit)),
         simulation(application, options, {.replies = &replies, .queries = &queries, .log = &log}) {
+    catch_faults_in_test();
     simulation.begin(*this, true, options.check_calls, options.check_hosted);
     if (run_deferred && !options.snapshot.empty()) simulation.run_upgrades();
   }
 
-  void on_trap(const TrapReport& report) override { traps.all.push_back(report); }
+  void on_trap(const TrapReport& report) override {
+    static thread_local SourceFinder sources;  // All kits share it, because reading debug information is slow.
+    TrapReport& kept = traps.all.emplace_back(report);
+    kept.source = sources.find(report.stack);
+    kept.stack = {};
+
+    const bool is_query = report.batch == 0;  // Its trap is not logged.
+    if (!is_query) log.trap_source = kept.source;
+  }
   void on_fault(Simulation::Fault, const std::string&, const std::string& text) override {
     fail("lockstep test kit: " + text);
   }

@@ -156,15 +156,17 @@ TEST_CASE("traps are reported with their cause, and catching one does not preven
   CHECK(kit.expect_no_traps());
   SUBCASE("timer") {
     kit.advance(1s);
-    CHECK_THROWS_WITH(kit.expect_no_traps(),
-                      "lockstep test kit: expected no traps, but got 1; the last trap was at seq 3 trapper/4 trap "
-                      "exception in lockstep.testing.Alarm: uncaught exception: alarm failed");
+    CHECK_THROWS_WITH(
+        kit.expect_no_traps(),
+        doctest::Contains("lockstep test kit: expected no traps, but got 1; the last trap was at seq 3 trapper/4 trap "
+                          "exception in lockstep.testing.Alarm: uncaught exception: alarm failed"));
   }
   SUBCASE("misuse") {
     kit.send<Do>(actor, std::uint32_t{Trapper::draw_below_zero}, 0U, 0U, "");
-    CHECK_THROWS_WITH(kit.expect_no_reply(),
-                      "lockstep test kit: expected no reply, but got trap misuse; seq 3 trapper/4 trap misuse in "
-                      "lockstep.testing.Do: invalid use of the SDK: random_below() requires a nonzero bound");
+    CHECK_THROWS_WITH(
+        kit.expect_no_reply(),
+        doctest::Contains("lockstep test kit: expected no reply, but got trap misuse; seq 3 trapper/4 trap misuse in "
+                          "lockstep.testing.Do: invalid use of the SDK: random_below() requires a nonzero bound"));
   }
   SUBCASE("limit") {
     kit.send<Do>(actor, std::uint32_t{Trapper::reply_forever}, 0U, 0U, "");

@@ -140,10 +140,14 @@ class Context {
   /// counted. After send() or a timer it is an ordinary trap, and in answered() or failed() it traps with
   /// TrapKind::misuse. The refusal of an invoked handler counts as that of the whole Transaction.
   template <Message M, class... Args>
-  void refuse(const Args&... fields) {
+  [[gnu::always_inline]] void refuse(const Args&... fields) {
     if (delivery_->is_outcome())
       detail::trap(TrapKind::misuse, "answered() and failed() cannot refuse(), because the request has taken effect");
     stage_.refuse<M>(fields...);
+
+    const Delivery& first = *first_->delivery_;
+    if (first.sender.type == 0 || first.role == MessageRole::call) return;
+    if (detail::first_trap.stack_number == 0) detail::first_trap.stack_number = detail::capture_trap_stack();
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
@@ -314,8 +318,9 @@ class Context {
     detail::with_arguments<M>(named, [&](const auto&... fields) { reply<M>(fields...); });
   }
   template <Message M>
-  void refuse(const Fields<M>& named) {
+  [[gnu::always_inline]] void refuse(const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { refuse<M>(fields...); });
+    std::atomic_signal_fence(std::memory_order_seq_cst);  // As in without_tail_call().
   }
   template <Message M>
   void answer(const Fields<M>& named) {
@@ -412,7 +417,8 @@ class Context {
   Arena* arena_;
   EffectStage& stage_;
   detail::RandomSource& random_;
-  LogSink* log_ = nullptr;  // Null discards the lines.
+  LogSink* log_ = nullptr;       // Null discards the lines.
+  const Context* first_ = this;  // The context of the transaction's first handler.
 };
 
 }  // namespace lockstep

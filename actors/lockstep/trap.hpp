@@ -6,6 +6,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -128,13 +129,19 @@ struct TrapReport {
   Principal principal = anonymous;
   const char* sender_actor = nullptr;  ///< The type of the actor that sent the message, or null for a client.
   Address sender_address = {};
+  /// The innermost line of the application's code, as "FILE:LINE". TestKit sets it. It is empty if the trap began
+  /// outside that code, and "unknown" if that code has no debug information.
+  std::string source = {};
+  /// The code addresses from which `source` is computed, innermost first. Empty in the reports that TestKit keeps.
+  std::span<const std::uintptr_t> stack = {};
 };
 
 /// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.
 struct TrapError {
   TrapKind kind;
-  const char* what = "";    ///< A static string: the name of the exceeded limit, or the violated precondition.
-  std::uint64_t limit = 0;  ///< Value of the exceeded limit, or 0.
+  const char* what = "";           ///< A static string: the name of the exceeded limit, or the violated precondition.
+  std::uint64_t limit = 0;         ///< Value of the exceeded limit, or 0.
+  std::uint64_t stack_number = 0;  ///< Identifies the call stack at which the trap began, or is 0.
 };
 
 namespace detail {
@@ -149,13 +156,23 @@ inline void clear_trap() noexcept {
   first_trap.kind = TrapKind::none;
 }
 
+/// Records the call stack of the pending trap, and returns its number. Returns 0 outside the application's code.
+[[nodiscard, gnu::cold]] std::uint64_t capture_trap_stack() noexcept;
+
 /// Makes the running handler fail when it returns. Use it where throwing is not allowed, as in a destructor.
 [[gnu::cold]] inline void note_trap(TrapKind kind, const char* what, std::uint64_t limit = 0) noexcept {
-  if (pending_trap() == TrapKind::none) first_trap = {kind, what, limit};
+  if (pending_trap() != TrapKind::none) return;
+
+  first_trap = {kind, what, limit};
+  first_trap.stack_number = capture_trap_stack();
 }
 
 /// Aborts the running handler by throwing TrapError.
-[[noreturn, gnu::cold]] inline void trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
+#ifdef __clang__
+[[clang::nomerge]]  // Each call keeps its own source line.
+#endif
+[[noreturn, gnu::cold]] inline void
+trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
   note_trap(kind, what, limit);
   throw TrapError{kind, what, limit};
 }

@@ -11,6 +11,7 @@
 #include "base/text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/crash/source_finder.hpp"
 
 namespace lockstep {
 namespace {
@@ -95,9 +96,10 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
   for (const TimerRecord& each : timers_cancelled) result.push_back(timer_record_text("cancel", each));
   for (const TimerRecord& each : timers_set) result.push_back(timer_record_text("set", each));
   if (trap == TrapKind::refused)
-    result.emplace_back("refused, and rolled back");
+    result.push_back("refused, and rolled back" + source_suffix(trap_source));
   else if (trap != TrapKind::none)
-    result.push_back(fmt::format("TRAP {}: {}", trap_name(trap), trap_what.empty() ? trap_text(trap) : trap_what));
+    result.push_back(fmt::format("TRAP {}: {}{}", trap_name(trap), trap_what.empty() ? trap_text(trap) : trap_what,
+                                 source_suffix(trap_source)));
   for (const EffectRecord& effect : effects) result.push_back(effect.text());
   if (stopped) result.emplace_back("stop the actor");
   if (is_undone) result.emplace_back("rolled back with its transaction");
@@ -151,6 +153,7 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
   if (!record.timers_cancelled.empty()) out["timers_cancelled"] = record.timers_cancelled;
   if (!record.log.empty()) out["log"] = record.log;
   if (record.trap != TrapKind::none) out["trap"] = {{"kind", trap_name(record.trap)}, {"what", record.trap_what}};
+  if (!record.trap_source.empty()) out["trap"]["source"] = record.trap_source;
   if (record.created) out["created"] = true;
   if (record.stopped) out["stopped"] = true;
   if (record.is_undone) out["rolled_back"] = true;

@@ -126,7 +126,8 @@ struct InvocationRecord {
   std::vector<TimerRecord> timers_set = {};
   std::vector<TimerRecord> timers_cancelled = {};
   std::vector<std::string> log = {};
-  std::string trap_what = {};  ///< The exception's what(), or the exceeded limit.
+  std::string trap_what = {};    ///< The exception's what(), or the exceeded limit.
+  std::string trap_source = {};  ///< As TrapReport::source. It differs between builds, so no comparison may use it.
 
   /// Returns a line such as `seq 17 at TIME, session 2, request 9`.
   [[nodiscard]] std::string cause_text() const;

@@ -291,8 +291,13 @@ void InvocationRecorder::on_trap(const TrapReport& report) {
   const std::string what = report.limit == 0 ? report.what : fmt::format("{} (limit {})", report.what, report.limit);
   InvocationRecord& first = entries_.front().record;
   first.trap = report.kind;
-  for (Entry& entry : entries_)
-    if (entry.record.trap == report.kind) entry.record.trap_what = what;
+  const bool is_recorded = std::ranges::count(entries_, RecordDetail::full, &Entry::detail) != 0;
+  const std::string source = sources_ && is_recorded ? sources_->find(report.stack) : "";
+  for (Entry& entry : entries_) {
+    if (entry.record.trap != report.kind) continue;
+    entry.record.trap_what = what;
+    entry.record.trap_source = source;
+  }
   if (report.transaction_actor == nullptr) return;
   first.trap_what = fmt::format("{}, in {} {}", what.empty() ? trap_text(report.kind) : what,
                                 replayer_.directory().name_of(report.address), report.message);

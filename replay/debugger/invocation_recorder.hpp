@@ -15,6 +15,7 @@
 #include "replay/debugger/cpu_stopwatch.hpp"
 #include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 
@@ -85,6 +86,8 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void measure_time(CpuStopwatch::ReadClock read_clock) { stopwatch_.emplace(read_clock); }
   /// Limits the changes of hosted objects to one value. Call before the replay advances.
   void focus_on(ActorPath path) { focus_ = std::move(path); }
+  /// Makes the recorder set InvocationRecord::trap_source, which takes the time to read the debug information.
+  void find_trap_sources() { sources_.emplace(); }
 
  private:
   struct Tracked {
@@ -148,6 +151,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   std::map<Address, HostedTracker> hosted_;
   std::optional<ActorPath> focus_;
   std::optional<CpuStopwatch> stopwatch_;
+  std::optional<SourceFinder> sources_;
 
   // The current transaction.
   std::optional<HostHandle> host_;

@@ -80,6 +80,7 @@ class TreeBuilder {
             replayer, [this](const InvocationRecord& record) { return select(record); },
             [this](InvocationRecord&& record) { add(std::move(record)); }) {
     recorder_.measure_time(options.read_clock);
+    recorder_.find_trap_sources();
   }
 
   /// Moves each finished tree (the handler calls that one request or timer caused) to the output queue. With `all`,

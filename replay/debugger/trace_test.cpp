@@ -63,8 +63,11 @@ TEST_CASE_FIXTURE(Traced, "a trace shows timers, log lines and traps") {
   CHECK(shape({"2", 10}) == "2.0.1 4.0.1<2.0.1 4.0.2<4.0.1 6.0.1<2.0.1 6.0.2<6.0.1 ");
   CHECK(shape({"1970-01-01T00:00:03Z"}) == "4.0.1 4.0.2<4.0.1 ");
   CHECK(trees({"3"}).at(0).root().timers_cancelled.at(0).message.json == R"({"tag": 7})");
-  CHECK(trees({"4"}).at(0).root().lines() ==
-        std::vector<std::string>{"log: total is 205", "TRAP exception: too much", "report the trap to the client"});
+
+  InvocationRecord trapped = trees({"4"}).at(0).root();
+  trapped.trap_source = "tally.cpp:7";  // The real one depends on the build's debug information.
+  CHECK(trapped.lines() == std::vector<std::string>{"log: total is 205", "TRAP exception: too much; at tally.cpp:7",
+                                                    "report the trap to the client"});
 }
 
 TEST_CASE_FIXTURE(Traced, "a trace follows a failed call until its outcome handler commits") {

@@ -11,6 +11,7 @@
 #include <span>
 
 #include "base/log.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "runtime/crash/symbolizer.hpp"
 
 // The linker defines these bounds of the executable's code.
@@ -98,6 +99,8 @@ std::size_t Backtrace::library_depth() const {
 }
 
 std::string Backtrace::text() const {
+  const std::string source = source_suffix(SourceFinder().find(addresses()));
+
   Symbolizer symbolizer;
   std::string lines;
   for (std::size_t i = 0; i < count_; ++i) {
@@ -105,14 +108,19 @@ std::string Backtrace::text() const {
     append_stack_frame(symbolizer, frames_[i].address - (i == 0 ? 0 : 1), i, lines);
     if (names_host_function(lines)) break;  // The remaining frames are framework code.
   }
-  return lines;
+  return source + lines;
+}
+
+std::vector<std::uintptr_t> Backtrace::addresses() const {
+  std::vector<std::uintptr_t> all;
+  for (std::size_t i = 0; i < count_; ++i) all.push_back(frames_[i].address - (i == 0 ? 0 : 1));
+  return all;
 }
 
 std::vector<std::uintptr_t> Backtrace::program_addresses() const {
-  std::vector<std::uintptr_t> addresses;
-  for (std::size_t i = 0; i < count_; ++i)
-    if (is_in_executable(frames_[i].address)) addresses.push_back(frames_[i].address - (i == 0 ? 0 : 1));
-  return addresses;
+  std::vector<std::uintptr_t> own = addresses();
+  std::erase_if(own, [](std::uintptr_t address) { return !is_in_executable(address); });
+  return own;
 }
 
 void Backtrace::print_addresses() const {

@@ -37,11 +37,13 @@ class Backtrace {
   /// address, so that it raises SIGSEGV when it returns. Returns false if that is not possible. For x86-64 only.
   bool fault_on_return() const;
 
-  /// Returns the frames, each on a new line: the function, and the source position if there is debug information.
-  /// Allocates memory and reads files.
+  /// Returns the end of a message: the source_suffix(), and then the frames, each on a new line. A frame has the
+  /// function, and the source position if there is debug information. Allocates memory and reads files.
   [[nodiscard]] std::string text() const;
-  /// Returns one code address per frame, innermost first, omitting shared libraries. Each address lies within the
-  /// instruction that the frame was executing.
+  /// Returns one code address per frame, innermost first. Each address lies within the instruction that the frame was
+  /// executing.
+  [[nodiscard]] std::vector<std::uintptr_t> addresses() const;
+  /// Like addresses(), but omits shared libraries.
   [[nodiscard]] std::vector<std::uintptr_t> program_addresses() const;
   /// Writes the frames to stderr as addresses, without allocating.
   void print_addresses() const;

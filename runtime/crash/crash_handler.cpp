@@ -6,6 +6,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cassert>
@@ -20,6 +21,7 @@
 #include <string_view>
 #include <utility>
 
+#include "actors/src/trap_stack.hpp"
 #include "base/abort_process.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
@@ -27,6 +29,7 @@
 #include "lockstep/detail/uninterruptible.hpp"
 #include "runtime/crash/host_faults.hpp"
 #include "runtime/crash/skip_policy.hpp"
+#include "runtime/crash/source_finder.hpp"
 
 namespace lockstep {
 
@@ -41,6 +44,9 @@ class SignalStack {
   ~SignalStack();
   SignalStack(const SignalStack&) = delete;
   SignalStack& operator=(const SignalStack&) = delete;
+
+  /// Makes this the thread's signal stack again.
+  void install() const;
 
   /// Returns true if a fault at `address` indicates a stack overflow. This function and the next two are signal-safe.
   [[nodiscard]] bool is_overflow(const void* address) const;
@@ -60,8 +66,8 @@ class SignalStack {
 };
 
 SignalStack::SignalStack() : handler_stack_(std::make_unique_for_overwrite<std::byte[]>(handler_stack_bytes)) {
-  const stack_t stack{.ss_sp = handler_stack_.get(), .ss_flags = 0, .ss_size = handler_stack_bytes};
-  sigaltstack(&stack, &previous_);
+  sigaltstack(nullptr, &previous_);
+  install();
   pthread_attr_t attributes;
   if (pthread_getattr_np(pthread_self(), &attributes) != 0) return;
   std::size_t bytes = 0;
@@ -73,6 +79,11 @@ SignalStack::SignalStack() : handler_stack_(std::make_unique_for_overwrite<std::
 SignalStack::~SignalStack() {
   open_reserve();  // Remove the page protection, because the C library reuses this stack for other threads.
   sigaltstack(&previous_, nullptr);
+}
+
+void SignalStack::install() const {
+  const stack_t stack{.ss_sp = handler_stack_.get(), .ss_flags = 0, .ss_size = handler_stack_bytes};
+  sigaltstack(&stack, nullptr);
 }
 
 bool SignalStack::is_overflow(const void* address) const {
@@ -104,6 +115,7 @@ std::atomic<bool> has_crash_handler{false};  // Relaxed: it is set before the ex
 std::atomic<void (*)()> crash_restart{nullptr};
 
 constinit thread_local SignalStack* thread_signal_stack = nullptr;
+constinit thread_local bool is_test_thread = false;
 constinit thread_local volatile bool is_handling_signal = false;
 constinit thread_local sigjmp_buf* volatile nested_fault = nullptr;
 
@@ -303,6 +315,35 @@ bool is_null_dereference(int signal, const siginfo_t& info, [[maybe_unused]] con
   return run_despite_faults([&] { stack.capture(); }) && !stack.is_in_allocator();
 }
 
+/// Lets the unwinder find the caller after a call through a null pointer. The thread must not resume.
+void return_from_null_call([[maybe_unused]] ucontext_t& registers) {
+#if defined(__x86_64__)
+  greg_t* const values = registers.uc_mcontext.gregs;
+  if (values[REG_RIP] != 0) return;
+  values[REG_RIP] = *reinterpret_cast<const greg_t*>(values[REG_RSP]) - 1;
+  values[REG_RSP] += greg_t{sizeof(greg_t)};
+#elif defined(__aarch64__)
+  if (registers.uc_mcontext.pc == 0) registers.uc_mcontext.pc = registers.uc_mcontext.regs[30] - 4;
+#endif
+}
+
+/// Logs a crash in user code that a test framework will handle.
+void log_crash_in_test(const CrashContext& context, int signal, ucontext_t& registers) {
+  Backtrace stack;
+  const mcontext_t interrupted = registers.uc_mcontext;
+  run_despite_faults([&] { stack.capture(); });
+  run_despite_faults([&] { stack.retry_from_caller(registers); });
+  registers.uc_mcontext = interrupted;
+  if (stack.is_in_allocator()) return;
+
+  const auto* const cause = std::ranges::find(crash_causes, signal, &std::pair<int, const char*>::first);
+  run_despite_faults([&] {
+    const auto invocation = describe_invocation(*context.application, context.marker->invocation);
+    log(LogLevel::error, "executor", "{} crashed the program: {}{}", fmt::to_string(invocation), cause->second,
+        stack.text());
+  });
+}
+
 /// Makes a failed check a trap. Returns if no application code is running.
 void trap_at(TrapKind kind, const char* condition, const char* file, unsigned line) {
   if (!can_trap()) return;
@@ -319,12 +360,16 @@ void on_crash_signal(int signal, siginfo_t* info, void* registers) {
     if (context == nullptr || is_handling_signal || !should_time_out(*context)) return;
   } else {
     if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
-    if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers)))
+    if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers))) {
+      return_from_null_call(*static_cast<ucontext_t*>(registers));
       jump_to_landing(TrapKind::null_pointer, "");
+    }
     if (can_trap() && is_division_by_zero(signal, *info)) jump_to_landing(TrapKind::division_by_zero, "");
     if (can_trap() && is_failed_check(ClangCheck::float_conversion, signal, *info))
       jump_to_landing(TrapKind::float_conversion, "");
     const bool is_external = info->si_code <= 0 && info->si_pid != getpid();
+    if (context == nullptr && is_test_thread && active_crash_context != nullptr && !is_external)
+      log_crash_in_test(*active_crash_context, signal, *static_cast<ucontext_t*>(registers));
     if (context == nullptr || is_handling_signal || is_external)
       return pass_to_previous_handler(signal, info, registers);
   }
@@ -452,6 +497,16 @@ void catch_faults() {
     sigaction(signal, &action, &previous);
     if (previous.sa_sigaction != on_crash_signal) previous_actions[static_cast<std::size_t>(signal)] = previous;
   }
+}
+
+void catch_faults_in_test() {
+  catch_faults();
+  if (thread_signal_stack != nullptr) return;
+
+  // A test framework may install a signal stack for each test, which is too small for libdw.
+  thread_local SignalStack stack;
+  stack.install();
+  is_test_thread = true;
 }
 
 void install_crash_handler() {
@@ -584,3 +639,25 @@ __attribute__((noreturn)) void __glibcxx_assert_fail(const char* file, int line,
                 function);
 }
 }  // namespace std
+
+namespace {
+
+using AllocateException = void* (*)(std::size_t);
+
+AllocateException library_exception_allocator() {
+  static const auto function = reinterpret_cast<AllocateException>(dlsym(RTLD_NEXT, "__cxa_allocate_exception"));
+  return function;
+}
+
+// The lookup must not happen in a handler, which a timeout may interrupt.
+[[maybe_unused]] const AllocateException exception_allocator_at_start = library_exception_allocator();
+
+}  // namespace
+
+// Overrides the function with which each `throw` begins, so that its source line is known after the unwinding. A static
+// C++ library replaces this definition.
+extern "C" [[gnu::weak]] void* __cxxabiv1::__cxa_allocate_exception(std::size_t bytes) noexcept {
+  void* const exception = library_exception_allocator()(bytes);
+  lockstep::capture_throw_stack(exception);
+  return exception;
+}

@@ -81,6 +81,9 @@ Crash record_crash(CrashContext& context);
 /// Signals outside user code go to the previous handlers. Thread-safe.
 void catch_faults();
 
+/// Calls catch_faults(), and lets the calling thread report a crash in user code before a test framework handles it.
+void catch_faults_in_test();
+
 /// Calls catch_faults(), and enables the handling of all other crashes. Thread-safe.
 void install_crash_handler();
 

@@ -217,9 +217,17 @@ class UnitIndex {
   std::unordered_map<const void*, std::string> paths_;
 };
 
+/// Opens an object file of this process. Opens the executable through /proc, because a build may have replaced it.
+int open_object(Dwfl_Module* object, void** data, const char* name, Dwarf_Addr base, char** file, Elf** elf) {
+  constexpr const char* executable = "/proc/self/exe";
+  std::error_code ignored;
+  const bool is_executable = std::filesystem::read_symlink(executable, ignored) == name;
+  return dwfl_linux_proc_find_elf(object, data, is_executable ? executable : name, base, file, elf);
+}
+
 // Separate debug files are not used, because searching for them can involve the network.
 constexpr Dwfl_Callbacks process_callbacks{
-    .find_elf = dwfl_linux_proc_find_elf,
+    .find_elf = open_object,
     .find_debuginfo = [](Dwfl_Module*, void**, const char*, Dwarf_Addr, const char*, const char*, GElf_Word,
                          char**) { return -1; },
     .section_address = nullptr,
@@ -271,6 +279,13 @@ bool SourceFrame::is_library() const {
   const std::string name = qualified_name(function);
   return file.starts_with("/usr/include/") || file.starts_with("/usr/lib/") ||
          std::ranges::any_of(prefixes, [&](const char* prefix) { return name.starts_with(prefix); });
+}
+
+bool SourceFrame::is_user_code() const {
+  // runtime/crash/ also defines functions of the C library, such as exit().
+  static constexpr std::array folders{"/include/c++/", "/include/lockstep/", "/actors/lockstep/", "/runtime/crash/"};
+  if (file.empty() || file.ends_with("_generated.h") || file.starts_with("/usr/local/include/")) return false;
+  return !is_library() && std::ranges::none_of(folders, [&](const char* folder) { return file.contains(folder); });
 }
 
 std::string SourceFrame::text() const {

@@ -40,6 +40,8 @@ struct SourceFrame {
 
   /// Returns true for a function of the standard library, fmt, FlatBuffers or lockstep.
   [[nodiscard]] bool is_library() const;
+  /// Returns true if the position is in the application's own source: neither in a library nor in generated code.
+  [[nodiscard]] bool is_user_code() const;
   /// Returns "FUNCTION at FILE:LINE", or only the function.
   [[nodiscard]] std::string text() const;
 };

@@ -13,6 +13,7 @@
 #include "base/text.hpp"
 #include "replay/checks/invariant_checker.hpp"
 #include "replay/core/replay_start.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "runtime/crash/watchdog.hpp"
 #include "runtime/executor/diagnostics/observers.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
@@ -50,6 +51,7 @@ class UpgradeTraps final : public DeliveryObserver, public TrapSink {
     first_ = trap_line(report).text();
     first_.erase(0, first_.find(' ') + 1);  // The sequence number.
     first_.pop_back();                      // The newline.
+    first_ += source_suffix(SourceFinder().find(report.stack));
   }
 
   std::uint64_t first_seq_;

@@ -12,6 +12,18 @@ std::string SourceFrame::text() const {
   return function;
 }
 
+bool SourceFrame::is_library() const {
+  return true;
+}
+
+bool SourceFrame::is_user_code() const {
+  return false;
+}
+
+std::string qualified_name(std::string_view function) {
+  return std::string(function);
+}
+
 bool names_host_function(std::string_view) {
   return false;
 }

@@ -237,7 +237,8 @@ struct HandlerEnd {
   /// Also runs after upgraded(). A refusal would reach the client of a transaction that has invoked the actor.
   static void end_upgrade(Context& cx) {
     cx.header_->awaits_upgrade = 0;
-    if (pending_trap() == TrapKind::refused) first_trap = {TrapKind::misuse, "upgraded() cannot refuse()"};
+    if (pending_trap() == TrapKind::refused)
+      first_trap = {TrapKind::misuse, "upgraded() cannot refuse()", 0, first_trap.stack_number};
   }
 };
 

@@ -178,7 +178,8 @@ class EffectStage {
     if (detail::pending_trap() != TrapKind::none) return;
     use_.bytes = use_.effects = use_.timers = 0;
     add<M>(args...).trap = TrapKind::refused;
-    detail::note_trap(TrapKind::refused, M::GetFullyQualifiedName());
+    // Most refusals are normal results, which need no call stack.
+    if (detail::pending_trap() == TrapKind::none) detail::first_trap = {TrapKind::refused, M::GetFullyQualifiedName()};
   }
   /// Discards all that was buffered after a refusal.
   void keep_only_refusal() { use_ = {.bytes = static_cast<std::uint32_t>((*Effects{staged()}).size())}; }

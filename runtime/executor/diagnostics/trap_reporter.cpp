@@ -93,6 +93,7 @@ TrapReporter::TrapReporter(const Application& application) : application_(applic
 }
 
 void TrapReporter::note_exception(Code code) {
+  const bool is_first_trap = detail::pending_trap() == TrapKind::none;
   try {
     throw;
   } catch (const TrapError& error) {
@@ -114,6 +115,7 @@ void TrapReporter::note_exception(Code code) {
   } catch (...) {
     note_text("the thrown type does not derive from std::exception");
   }
+  if (is_first_trap) detail::first_trap.stack_number = adopt_throw_stack();
 }
 
 void TrapReporter::note_text(const char* what) {
@@ -154,6 +156,7 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   if (kind == TrapKind::null_pointer) name_absent_fields(source);
   report_.outcome_handler = source.outcome_handler;
   report_.limit = error.limit;
+  report_.stack = stack_of(error);
   report_.batch = source.invocation.batch;
   report_.shard = source.invocation.shard;
   report_.ordinal = source.invocation.ordinal;
@@ -170,6 +173,20 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   }
   if (sink_ != nullptr) sink_->on_trap(report_);
   if (actor_log != nullptr) actor_log->write(trap_line(report_).text());
+}
+
+void TrapReporter::report_failed_save(const Address& actor, std::uint64_t seq) {
+  if (sink_ == nullptr) return;
+
+  const TrapError& error = detail::first_trap;
+  sink_->on_failed_save({.kind = error.kind,
+                         .seq = seq,
+                         .actor = application_.actor(actor.type)->name,
+                         .address = actor,
+                         .message = "the save of a hosted object",
+                         .what = std::string(bounded_what(error.what)),
+                         .limit = error.limit,
+                         .stack = stack_of(error)});
 }
 
 std::uint64_t TrapReporter::total() const {
@@ -190,9 +207,11 @@ std::uint64_t site_hash(const TrapReport& report) {
   return (std::uint64_t{name_id(report.actor)} << 32U | name_id(report.message)) + static_cast<unsigned>(report.kind);
 }
 
-std::uint64_t hash_without_digits(std::string_view text) {
+/// Hashes the call stack, and the text without its digits.
+std::uint64_t cause_hash(const TrapReport& report) {
   std::uint64_t hash = 0;
-  for (const char byte : text) {
+  for (const std::uintptr_t address : report.stack) hash = hash * 131 + address;
+  for (const char byte : report.what) {
     if (byte < '0' || byte > '9') hash = hash * 131 + static_cast<unsigned char>(byte);
   }
   return hash;
@@ -210,12 +229,12 @@ void TrapLog::Sink::on_trap(const TrapReport& report) {
   // A message to a nonexistent actor is routine. Only the log can say which participant of a transaction is missing.
   if (report.kind == TrapKind::no_actor && report.transaction_actor == nullptr) return;
   const std::uint64_t site = site_hash(report);
-  const std::uint64_t text = hash_without_digits(report.what);
+  const std::uint64_t cause = cause_hash(report);
   Group* unused = nullptr;
   std::size_t of_site = 0;
   for (Group& group : groups) {
     if (group.traps.load(std::memory_order_acquire) != 0) {  // Pairs with the exchange in take_lines().
-      const bool matches = group.site == site && (group.text == text || ++of_site == groups_per_site);
+      const bool matches = group.site == site && (group.cause == cause || ++of_site == groups_per_site);
       if (!matches) continue;
       if (group.count_if_in_use()) return;
     }
@@ -226,16 +245,18 @@ void TrapLog::Sink::on_trap(const TrapReport& report) {
     return;
   }
   unused->site = site;
-  unused->text = text;
+  unused->cause = cause;
   unused->line = trap_line(report);
   unused->invocation = {report.batch, report.shard, report.ordinal};
+  unused->stack.assign(report.stack);
   unused->has_client = report.has_client;
   unused->traps.store(1, std::memory_order_release);
 }
 
-std::string TrapLog::describe(Group& group) const {
-  std::string_view text = group.line->text();
-  text.remove_suffix(1);  // The newline.
+std::string TrapLog::describe(Group& group) {
+  std::string text(group.line->text());
+  text.pop_back();  // The newline.
+  text += source_suffix(sources_.find(group.stack.addresses()));
   if (!group.invocation.is_valid()) return fmt::format("seq {}", text);
 
   const std::string id = group.invocation.text();
@@ -263,6 +284,7 @@ std::vector<std::string> TrapLog::take_lines(std::int64_t now_ms) {
         lines.push_back(fmt::format("suppressed {}; see lockstep_traps_total", pluralize(other, "other trap")));
     }
   }
+  sources_.release_debug_info();
   return lines;
 }
 

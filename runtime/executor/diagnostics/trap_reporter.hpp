@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Detects, counts and reports the traps of one executor. Reporting does not allocate or affect any hash.
+/// Detects, counts and reports the traps of one executor. Reporting affects no hash, and allocates only for a failed
+/// save.
 ///
 /// Executor thread only, except for count().
 
@@ -15,12 +16,14 @@
 #include <utility>
 #include <vector>
 
+#include "actors/src/trap_stack.hpp"
 #include "base/metrics.hpp"
 #include "journal/format/invocation_id.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/log_sink.hpp"
 #include "lockstep/trap.hpp"
 #include "runtime/core/periodic_thread.hpp"
+#include "runtime/crash/source_finder.hpp"
 
 namespace lockstep {
 
@@ -28,6 +31,8 @@ class TrapSink {
  public:
   /// Receives a trap on the executor's thread. `report` is valid only during the call.
   virtual void on_trap(const TrapReport& report) = 0;
+  /// Receives the trap of a hosted object's save, which fails no handler.
+  virtual void on_failed_save(const TrapReport&) {}
 
  protected:
   ~TrapSink() = default;
@@ -73,6 +78,8 @@ class TrapReporter {
   /// Counts a trap and passes it to the sink and to `actor_log`, which may be null. Takes the details from the
   /// thread's pending trap, and clears that trap.
   [[gnu::cold]] void report(const Source& source, TrapKind kind, LogSink* actor_log);
+  /// Passes the pending trap to the sink, as that of a hosted object's save. Does not count or clear the trap.
+  [[gnu::cold]] void report_failed_save(const Address& actor, std::uint64_t seq);
   /// Sets the receiver of trap reports, which may be null.
   void report_to(TrapSink* sink) { sink_ = sink; }
   void reset_counts() {
@@ -97,10 +104,12 @@ class TrapReporter {
 
 /// Writes traps to the node's log at a bounded rate. The first trap of a group is logged in full. Later traps of the
 /// group are counted, and the count is logged when the group expires. Two traps are in the same group if they have the
-/// same site (kind, actor type and message type) and their texts differ only in digits. The number of groups per site
-/// is limited, so that one site with many different texts cannot use all groups and suppress the traps of other sites.
+/// same site (kind, actor type and message type) and call stack, and their texts differ only in digits. The number of
+/// groups per site is limited, so that one site with many different texts cannot use all groups and suppress the traps
+/// of other sites.
 ///
-/// Each executor uses its own sink, which never blocks or allocates. One other thread writes the lines.
+/// Each executor uses its own sink, which never blocks or allocates. One other thread finds the source lines and writes
+/// the log.
 class TrapLog {
  public:
   static constexpr std::int64_t group_lifetime_ms = 10'000;
@@ -122,9 +131,10 @@ class TrapLog {
     /// Number of similar handler failures, or 0 if the group is free. The executor raises it; take_lines() resets it.
     std::atomic<std::uint64_t> traps{0};
     std::uint64_t site = 0;       // Hash of the failure kind, actor type and message type. Executor only.
-    std::uint64_t text = 0;       // Hash of the error text without its digits. Executor only.
+    std::uint64_t cause = 0;      // Hash of the call stack, and of the error text without its digits. Executor only.
     std::optional<LogLine> line;  // The first failure. The executor writes it only while `traps` is 0.
-    InvocationId invocation;      // Of that failure, like the next field.
+    InvocationId invocation;      // Of that failure, like the next two fields.
+    CallStack stack;
     bool has_client = true;
     std::optional<std::int64_t> logged_ms;  // When `line` was logged. Used only by take_lines().
 
@@ -132,16 +142,18 @@ class TrapLog {
   };
   struct Sink final : TrapSink {
     void on_trap(const TrapReport& report) override;
+    void on_failed_save(const TrapReport& report) override { on_trap(report); }
 
     std::array<Group, groups_per_executor> groups;
     std::atomic<std::uint64_t> without_group{0};  // Traps that were not logged because `groups` had no room for them.
   };
 
-  [[nodiscard]] std::string describe(Group& group) const;
+  [[nodiscard]] std::string describe(Group& group);
   void log_after(std::int64_t elapsed_ms);
 
   std::vector<Sink> sinks_;
   std::string data_;
+  SourceFinder sources_;
   std::int64_t now_ms_ = 0;
   std::optional<PeriodicThread> thread_;
 };

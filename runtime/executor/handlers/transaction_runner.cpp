@@ -36,6 +36,7 @@ TransactionRunner::TransactionRunner(const Parts& parts, const Genesis& genesis)
   while (frames_.size() < Transaction::max_depth) {
     Transaction* const invoker = frames_.empty() ? &first_context_ : &frames_.back()->context;
     frames_.emplace_back(new Frame{{application_, first_.arena, stage(), parts.random, *this}, invoker});
+    frames_.back()->context.first_ = &first_context_;
   }
   scratch_memory_ = std::make_unique_for_overwrite<std::byte[]>(genesis.handler_effect_bytes);
   scratch_ = {scratch_memory_.get(), genesis.handler_effect_bytes};

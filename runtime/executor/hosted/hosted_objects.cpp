@@ -192,6 +192,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   } else if (selection == Selection::due) {
     charge(arena_, live);  // The handler has requested the save, and a client can repeat that.
   }
+  host_.traps().report_failed_save(actor.address(), host_.monitor().current().cause_seq);
   const std::string message = fmt::format("cannot save the hosted object {}: {}",
                                           hosted_name(type, actor.address(), field), take_save_failure());
   metrics.failed_saves_total.add();

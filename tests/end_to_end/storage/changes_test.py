@@ -247,7 +247,7 @@ def test_a_failed_timer_is_reported_traced_and_retried():
         fails(5, [f"timer {timer} is stuck", "1 stuck timer"], lockstep, "cluster", "status", "--strict", *admin)
         fails(2, ["is not a call"], lockstep, "recover", "resolve", timer, "--abandon", *admin)
 
-        command = re.search("the audit is jammed; to see it, run: (.*)", node.wait_log("to see it")).group(1)
+        command = re.search("the audit is jammed; .*to see it, run: (.*)", node.wait_log("to see it")).group(1)
         (jam,) = journal_records(lockstep, "data", "--type", "Deposit", "--limit", "1")
         trace = run(*shlex.split(command))
         assert "shop.Wallet/1" in trace and "shop.Wallet/2" not in trace, trace
@@ -268,7 +268,9 @@ def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
     for program in third, fourth:
         run(program, "upgrade", "--data", "data")
         with serve(program, "data") as node:
-            command = re.search("the audit is jammed; to see it, run: (.*)", node.wait_log("to see it")).group(1)
+            command = re.search(
+                "the audit is jammed; .*to see it, run: (.*)", node.wait_log("to see it")
+            ).group(1)
             node.stop()
 
     assert "--releases has its executable" in run(*shlex.split(command))

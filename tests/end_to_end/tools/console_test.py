@@ -6,6 +6,7 @@ import glob
 import http.client
 import json
 import os
+import re
 import signal
 from datetime import datetime, timezone
 from pathlib import Path
@@ -517,6 +518,9 @@ def test_a_trace_shows_the_participants_of_a_transaction(browser):
         see_outcomes(browser, "reply", "reply", "trap")
         browser.click(".records .type", "Enter")
         browser.see(".card .timer", "at the end of session")
+        seq, source = re.search(r"seq (\d+) .*; at (\S+/market.cpp:\d+);", node.wait_log("to see it")).groups()
+        browser.go(f"/trace?at={seq}")
+        browser.see(".tree .trap", source)
         check_page(browser)
 
 

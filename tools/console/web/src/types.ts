@@ -140,7 +140,7 @@ export interface Invocation {
   timers_set?: Timer[];
   timers_cancelled?: Timer[];
   log?: string[];
-  trap?: { kind: string; what: string };
+  trap?: { kind: string; what: string; source?: string };
   rolled_back?: boolean;
   created?: boolean;
   stopped?: boolean;

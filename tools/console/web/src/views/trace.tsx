@@ -84,6 +84,17 @@ function InvocationCard({ invocation }: { invocation: Invocation }) {
             "trap",
             <>
               <b>{trap.kind}</b> <Code text={trap.what} />
+              {trap.source && (
+                <div class="note">
+                  {trap.source === "unknown" ? (
+                    "Compile with -g to see the source line."
+                  ) : (
+                    <>
+                      at <code>{trap.source}</code>
+                    </>
+                  )}
+                </div>
+              )}
             </>,
           )}
         {invocation.rolled_back && row("undo", "The handler was rolled back with its transaction.")}

@@ -76,7 +76,7 @@ replay_debugger_sources = files(
 
 # The gdb extension is embedded, so that an application needs no installed files to debug a journal.
 gdb_modules = ''
-foreach name : ['commands.py', 'debuggee.py', 'navigator.py', 'printers.py']
+foreach name : ['commands.py', 'debuggee.py', 'navigator.py', 'printers.py', 'trap_stops.py']
   gdb_modules += '{"' + name + '", R"python(' + import('fs').read('debugger/gdb' / name) + ')python"},'
 endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',

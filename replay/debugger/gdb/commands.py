@@ -11,6 +11,7 @@ import gdb.printing
 from .debuggee import Inspector, read, read_control, running_handler
 from .navigator import Interrupted, Navigator
 from .printers import HostedFunction, Printers, element_limit
+from .trap_stops import TrapStops
 
 
 def parse_count(text):
@@ -25,6 +26,7 @@ class Commands:
     def __init__(self, inspector):
         self._inspector = inspector
         self._navigator = Navigator(inspector)
+        self._trap_stops = TrapStops(inspector, self._navigator)
 
     def goto(self, position):
         """Stop in the handler at a sequence number, timestamp or invocation ID.
@@ -71,7 +73,8 @@ class Commands:
 
     def _move(self, move, argument):
         try:
-            move(argument)
+            with self._trap_stops.disabled():
+                move(argument)
         except Interrupted as reason:
             print(reason)
         if read_control().piece_count:
@@ -82,7 +85,8 @@ class Commands:
         if not path:
             return self.goto(position)
         try:
-            self._navigator.goto(position)
+            with self._trap_stops.disabled():
+                self._navigator.goto(position)
         except Interrupted as reason:
             print(reason)
         self.watch(path)

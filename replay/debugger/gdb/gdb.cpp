@@ -21,7 +21,9 @@
 #include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/gdb_modules.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "runtime/executor/diagnostics/observers.hpp"
+#include "runtime/executor/diagnostics/trap_reporter.hpp"
 
 namespace lockstep::gdb {
 namespace {
@@ -73,6 +75,18 @@ Result<bool> is_request(const DataDirectory& directory, const Position& position
   }
   return false;
 }
+
+/// Lists the traps that exceptions cause.
+struct ThrownTraps final : TrapSink {
+  void on_trap(const TrapReport& report) override {
+    if (report.kind != TrapKind::exception || report.batch < first_batch) return;
+    const std::vector<std::uintptr_t> stack(report.stack.begin(), report.stack.end());
+    all.push_back({{"batch", report.batch}, {"seq", report.seq}, {"stack", stack}});
+  }
+
+  std::uint64_t first_batch = 0;
+  nlohmann::json all = nlohmann::json::array();
+};
 
 Result<void> check_debugger(const std::string& debugger) {
   auto probe = ChildProcess::start({debugger, {debugger, "-nx", "-batch", "-ex", "python gdb.BreakpointLocation"}});
@@ -358,6 +372,8 @@ Result<Inspector::Json> Inspector::answer(const Json& request) {
   if (method == "container") return container(request);
   if (method == "state") return state(request);
   if (method == "user_frame") return user_frame(request);
+  if (method == "user_frames") return user_frames(request);
+  if (method == "thrown_traps") return thrown_traps(request);
   if (method == "next_change") return next_change(request);
   if (method == "message_names") return Json(directory_.decoder().names());
   if (method == "message")
@@ -442,11 +458,41 @@ Result<Inspector::Json> Inspector::user_frame(const Json& request) {
     for (const SourceFrame& frame :
          symbolizer_.frames(reinterpret_cast<std::uintptr_t>(&lockstep_gdb_pause) + offset.get<std::uintptr_t>())) {
       // Also skip generated code: the optimiser can attribute a store to an inlined message accessor.
-      if (frame.line != 0 && !frame.is_library() && !frame.file.ends_with("_generated.h"))
+      if (frame.line != 0 && frame.is_user_code())
         return Json{{"function", qualified_name(frame.function)}, {"file", frame.file}, {"line", frame.line}};
     }
   }
   return Json();
+}
+
+Inspector::Json Inspector::user_frames(const Json& request) {
+  Json indexes = Json::array();
+  const Json& frames = request.at("frames");
+  for (std::size_t i = 0; i != frames.size(); ++i) {
+    const SourceFrame frame{.function = frames[i].at(0), .file = frames[i].at(1)};
+    if (is_outside_handler(frame.function)) break;
+    if (frame.is_user_code()) indexes.push_back(i);
+  }
+  return indexes;
+}
+
+Result<Inspector::Json> Inspector::thrown_traps(const Json& request) {
+  constexpr std::uint64_t max_batches = 10'000;  // The user may stop long before the journal ends.
+  ThrownTraps traps;
+  traps.first_batch = request.at("batch");
+  const std::uint64_t last_batch = std::min(directory_.last().batch, traps.first_batch + max_batches);
+
+  ReplayerOptions options;
+  options.unskip = InvocationId::parse(request.at("unskip").get<std::string>()).value_or(InvocationId{});
+  auto opened = LOCKSTEP_TRY(Replayer::open(directory_, application_, traps.first_batch - 1, options));
+  LOCKSTEP_TRY(retry_before_damage(opened, [&](Replayer& replayer) {
+    traps.all.clear();
+    replayer.execution().host(0).traps().report_to(&traps);
+    return replayer.run_through(last_batch, [&] { return !traps.all.empty(); });
+  }));
+
+  const Json through = traps.all.empty() ? Json(last_batch) : traps.all.back().at("batch");
+  return Json{{"through", through}, {"traps", traps.all}};
 }
 
 Result<Inspector::Json> Inspector::next_change(const Json& request) {

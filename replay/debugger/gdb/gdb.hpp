@@ -62,6 +62,12 @@ class Inspector {
   /// Returns the innermost frame of a call stack that is in user code. The request gives each frame's address as an
   /// offset from the function lockstep_gdb_pause().
   Result<Json> user_frame(const Json& request);
+  /// Returns the indexes of the request's frames that are in the user's code and inside the handler. The request gives
+  /// the function and the file of each frame, innermost first.
+  static Json user_frames(const Json& request);
+  /// Replays the journal from the request's batch, up to the first batch in which an exception causes a trap. Returns
+  /// the last replayed batch, and the batch, sequence number and call stack of each such trap.
+  Result<Json> thrown_traps(const Json& request);
   /// Finds the next handler call that changes the value at the request's field path, by replaying the journal. This
   /// must be the last request that the Inspector receives.
   Result<Json> next_change(const Json& request);

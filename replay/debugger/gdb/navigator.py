@@ -111,7 +111,7 @@ def handler_block(address):
 class Navigator:
     def __init__(self, inspector):
         self._inspector = inspector
-        self._unskip = InvocationId()
+        self.unskip = InvocationId()
         self._upkeep_filter = UpkeepFilter()
         self._stop = None
         self._watched = ""
@@ -121,10 +121,10 @@ class Navigator:
     def goto(self, text):
         position = self._inspector.ask("position", text=text)
         goal, invocation = Goal[position["goal"]], InvocationId(*position["id"])
-        self._unskip = invocation
+        self.unskip = invocation
         control = self._restart(goal, invocation, position["seq"])
         if control.event == Event.no_handler and goal == Goal.request:  # An operator may have skipped the request.
-            self._unskip = control.id
+            self.unskip = control.id
             control = self._restart(Goal.invocation, control.id)
         if control.event == Event.end and goal == Goal.record:
             return self.previous()
@@ -164,7 +164,7 @@ class Navigator:
                 path=path or self._watched,
                 actor=control.actor,
                 id=str(control.id),
-                unskip=str(self._unskip),
+                unskip=str(self.unskip),
                 reported=self._watched if self._reported == str(control.id) else "",
             )
         finally:
@@ -210,7 +210,7 @@ class Navigator:
         with user_breakpoints_disabled():
             self._resume("run")
         write_control(
-            start_batch=max(invocation.batch - 1 if start_batch is None else start_batch, 0), unskip=self._unskip
+            start_batch=max(invocation.batch - 1 if start_batch is None else start_batch, 0), unskip=self.unskip
         )
         return self._advance(goal, invocation, seq)
 

@@ -115,6 +115,7 @@ end_to_end = {
   'tools/partial_reads': [wallets, lockstep],
   'tools/serve_and_bench': [bank],
   'tools/shadow': [ledgers],
+  'tools/source_line': [trapping],
   'tools/state': [bank, poison, lockstep],
   'tools/transactions': [market, bank, wallets, lockstep],
 }

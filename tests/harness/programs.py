@@ -32,6 +32,7 @@ regions_second = f"{build}/tests/programs/bank_clients/regions_second"
 scenario_client = f"{build}/tests/programs/bank_clients/scenario_client"
 sample_journal = f"{build}/tests/programs/bank_clients/sample_journal"
 inspected = [f"{build}/tests/programs/inspected/inspected_O{level}" for level in (0, 3)]
+trapping = [f"{build}/tests/programs/trapping/trapping_O{level}" for level in (0, 2)]
 ledgers = [f"{build}/tests/programs/ledger/ledger-{release}" for release in (1, 2, 3)]
 ledger_variant = f"{build}/tests/programs/ledger/ledger_variant"
 profiler = f"{build}/tests/programs/ledger/libprofiler.so"

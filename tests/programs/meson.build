@@ -14,6 +14,7 @@ subdir('market')
 subdir('poison')
 subdir('patient')  # It uses the messages of poison.
 subdir('shop')
+subdir('trapping')
 subdir('vault')
 subdir('world')
 

@@ -14,6 +14,8 @@
 #include <cstring>
 #include <optional>
 #include <span>
+#include <string>
+#include <string_view>
 #include <vector>
 
 #include "journal/format/invocation_id.hpp"
@@ -56,6 +58,27 @@ struct HandlerBan {
 };
 static_assert(sizeof(HandlerBan) == 32 && offsetof(HandlerBan, first_key) == 8 && offsetof(HandlerBan, kinds) == 24);
 
+/// The source line of a crash, as in TrapReport::source, padded with zeros. It only informs people.
+struct CrashSource {
+  std::array<char, 64> bytes = {};
+
+  /// Omits as many leading directories as necessary.
+  [[nodiscard]] static CrashSource of(std::string_view source) {
+    CrashSource stored;
+    while (source.size() > stored.bytes.size())
+      source.remove_prefix(source.contains('/') ? source.find('/') + 1 : source.size() - stored.bytes.size());
+    std::ranges::copy(source, stored.bytes.begin());
+    return stored;
+  }
+  /// Replaces each byte that is not printable ASCII, because a file or a peer may have supplied it.
+  [[nodiscard]] std::string text() const {
+    std::string source(bytes.begin(), std::ranges::find(bytes, '\0'));
+    std::ranges::replace_if(source, [](char c) { return c < ' ' || c > '~'; }, '?');
+    return source;
+  }
+  friend bool operator==(const CrashSource&, const CrashSource&) = default;
+};
+
 /// What does not run in the batches of a skip.
 enum class SkipScope : std::uint8_t {
   unstated = 0,       ///< An earlier version has stored the skip. See Skip::scope().
@@ -93,6 +116,7 @@ struct Skip {
   std::uint8_t delivery_kind = 0;  ///< Of the invocation.
   std::uint8_t has_operator = 0;   ///< 1 if an operator has asked for the skip.
   std::uint8_t zero[5] = {};
+  CrashSource source = {};
 
   [[nodiscard]] SkipScope scope() const {
     if (stated_scope != SkipScope::unstated) return stated_scope;
@@ -156,8 +180,8 @@ struct Skip {
 
   friend bool operator==(const Skip&, const Skip&) = default;
 };
-static_assert(sizeof(Skip) == 112 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
+static_assert(sizeof(Skip) == 176 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
 static_assert(offsetof(Skip, request) == 56 && offsetof(Skip, time_ns) == 72 && offsetof(Skip, build) == 80);
-static_assert(offsetof(Skip, delivery) == 96 && offsetof(Skip, stated_scope) == 104);
+static_assert(offsetof(Skip, delivery) == 96 && offsetof(Skip, stated_scope) == 104 && offsetof(Skip, source) == 112);
 
 }  // namespace lockstep

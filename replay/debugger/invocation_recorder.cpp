@@ -92,6 +92,7 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   entry.detail = select_(entry.record);
   is_firing_ = observed.kind == InvocationKind::timer;
   host_ = observed.host;
+  if (sources_) entry.record.trap_source = host_->source_of_skip(observed.id, observed.delivery);
   host_->traps().report_to(this);
   if (entry.detail == RecordDetail::full) host_->log_to(this);
 }
@@ -296,7 +297,7 @@ void InvocationRecorder::on_trap(const TrapReport& report) {
   for (Entry& entry : entries_) {
     if (entry.record.trap != report.kind) continue;
     entry.record.trap_what = what;
-    entry.record.trap_source = source;
+    if (!source.empty()) entry.record.trap_source = source;
   }
   if (report.transaction_actor == nullptr) return;
   first.trap_what = fmt::format("{}, in {} {}", what.empty() ? trap_text(report.kind) : what,

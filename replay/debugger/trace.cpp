@@ -10,6 +10,7 @@
 #include <set>
 
 #include "journal/read/reader.hpp"
+#include "journal/repair/skips.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/group_link.hpp"
 #include "replay/core/record_printer.hpp"
@@ -17,6 +18,7 @@
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/timer_origin.hpp"
 #include "replay/debugger/verified_queue.hpp"
+#include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
 namespace {
@@ -208,6 +210,17 @@ const char* why_no_handler(RecordKind kind) {
       break;
   }
   return "changes the cluster membership";
+}
+
+/// Describes the skip of a crashed invocation, if it has one. That invocation may no longer exist, or have another ID.
+Result<std::string> explain_skip(const DataDirectory& directory, const Application& application,
+                                 const InvocationId& id) {
+  const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path()));
+  const auto skip = std::ranges::find(skips.all, id, &Skip::invocation);
+  if (skip == skips.all.end() || skip->scope() == SkipScope::invocation) return std::string();
+
+  return fmt::format("{}\nto run it without the skip: {}", describe_skip(application, *skip, true),
+                     "replay gdb --at " + id.text());
 }
 
 Result<std::string> explain_empty_trace(const DataDirectory& directory, const TraceRoots& roots) {
@@ -495,7 +508,10 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
   TraceSummary summary = LOCKSTEP_TRY(extends_trees ? trace_roots(directory, application, options, roots, hold)
                                                     : trace_roots(directory, application, options, roots, receive));
   const bool is_withheld = summary.verification.verdict == Verification::Verdict::diverged && !options.ignore_mismatch;
-  if (summary.trees == 0 && !is_withheld) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
+  if (roots.through.invocation && summary.note.empty())
+    summary.note = LOCKSTEP_TRY(explain_skip(directory, application, *roots.through.invocation));
+  if (summary.trees == 0 && summary.note.empty() && !is_withheld)
+    summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
   for (CausalTree& tree : held) {
     if (roots.through.invocation && tree.root().kind == InvocationKind::timer)
       LOCKSTEP_TRY(add_timer_origin(directory, application, options, roots.through, tree));

@@ -98,9 +98,11 @@ std::size_t Backtrace::library_depth() const {
 #endif
 }
 
-std::string Backtrace::text() const {
-  const std::string source = source_suffix(SourceFinder().find(addresses()));
+std::string Backtrace::source() const {
+  return SourceFinder().find(addresses());
+}
 
+std::string Backtrace::text(std::string_view source) const {
   Symbolizer symbolizer;
   std::string lines;
   for (std::size_t i = 0; i < count_; ++i) {
@@ -108,7 +110,7 @@ std::string Backtrace::text() const {
     append_stack_frame(symbolizer, frames_[i].address - (i == 0 ? 0 : 1), i, lines);
     if (names_host_function(lines)) break;  // The remaining frames are framework code.
   }
-  return source + lines;
+  return source_suffix(source) + lines;
 }
 
 std::vector<std::uintptr_t> Backtrace::addresses() const {

@@ -9,6 +9,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace lockstep {
@@ -37,9 +38,12 @@ class Backtrace {
   /// address, so that it raises SIGSEGV when it returns. Returns false if that is not possible. For x86-64 only.
   bool fault_on_return() const;
 
+  /// Returns the result of SourceFinder::find(). Allocates memory and reads files.
+  [[nodiscard]] std::string source() const;
   /// Returns the end of a message: the source_suffix(), and then the frames, each on a new line. A frame has the
   /// function, and the source position if there is debug information. Allocates memory and reads files.
-  [[nodiscard]] std::string text() const;
+  [[nodiscard]] std::string text(std::string_view source) const;
+  [[nodiscard]] std::string text() const { return text(source()); }
   /// Returns one code address per frame, innermost first. Each address lies within the instruction that the frame was
   /// executing.
   [[nodiscard]] std::vector<std::uintptr_t> addresses() const;

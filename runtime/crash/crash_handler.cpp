@@ -194,7 +194,9 @@ bool must_keep_memory(const CrashContext& context) {
   append_formatted(line, " crashed the program: {}{}", context.cause,
                    is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {
-    log(LogLevel::error, "executor", "{}{}", fmt::to_string(line), context.backtrace.text());
+    const std::string source = context.backtrace.source();
+    if (context.file != nullptr) context.file->store_source(crash.invocation.id, CrashSource::of(source));
+    log(LogLevel::error, "executor", "{}{}", fmt::to_string(line), context.backtrace.text(source));
   };
   if (context.is_heap_suspect || !run_despite_faults(log_with_symbols)) {
     line.push_back('\n');
@@ -461,9 +463,13 @@ std::uint64_t delivery_digest(const Delivery& delivery) {
 Crash record_crash(CrashContext& context) {
   Crash crash{.invocation = context.marker->invocation};
   const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
-  if (delivery != nullptr) {
+  // Until its handler starts, an invocation may still show the previous one's message.
+  const bool is_current = delivery != nullptr && delivery->target.type == crash.invocation.actor_type &&
+                          delivery->target.key == crash.invocation.key &&
+                          delivery->message_type == crash.invocation.message_type;
+  if (is_current) {
     if (delivery->requester.is_none()) crash.invocation.cause_seq = 0;
-    if (delivery->target.key == crash.invocation.key) crash.string_key = delivery->target.string_key;
+    crash.string_key = delivery->target.string_key;
     crash.delivery = delivery_digest(*delivery);
     crash.delivery_kind = kind_of(*delivery);
   }
@@ -577,9 +583,10 @@ std::string describe_skip(const Application& application, const Skip& skip, bool
   }
   return fmt::format(
       "invocation {} ({} to {}{}) crashed the program, and was skipped; in batches {} to {}, the skip {}; fix "
-      "the handler",
+      "the handler{}",
       skip.invocation.text(), application.message_name(skip.message_type), actor != nullptr ? actor->name : "?",
-      has_key ? fmt::format("/{}", skip.key) : "", skip.invocation.batch, skip.last_batch, effect_of(skip));
+      has_key ? fmt::format("/{}", skip.key) : "", skip.invocation.batch, skip.last_batch, effect_of(skip),
+      source_suffix(skip.source.text()));
 }
 
 }  // namespace lockstep

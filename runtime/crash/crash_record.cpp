@@ -177,6 +177,14 @@ void CrashFile::store_crash(const Crash& crash) {
   static_cast<void>(store());  // Without the record, the next process has no evidence.
 }
 
+void CrashFile::store_source(const InvocationId& invocation, const CrashSource& source) {
+  const Lock lock(*this);
+  if (!invocation.is_valid() || record_.crash.invocation.id != invocation) return;
+
+  record_.crash.source = source;
+  static_cast<void>(store());
+}
+
 void CrashFile::note_seen(std::uint64_t batch) {
   const Lock lock(*this);
   seen_ = std::max(seen_, batch);

@@ -55,13 +55,14 @@ struct Crash {
   std::uint8_t zero[2] = {};
   /// The number of processes in a row that crashed before they had finished the batch of the previous crash.
   std::uint32_t count = 0;
-  std::uint64_t delivery = 0;  ///< 0 if lockstep 0.6 has recorded the crash.
+  std::uint64_t delivery = 0;  ///< 0 if it is unknown, as in a record of lockstep 0.6.
   BuildDigest build = {};
+  CrashSource source = {};
 
   /// Returns true if the node must not run the batch again. The first crash may have had a passing cause.
   [[nodiscard]] bool halts() const { return count >= 2; }
 };
-static_assert(sizeof(Crash) == 160 && offsetof(Crash, chain) == 48 && offsetof(Crash, delivery) == 136);
+static_assert(sizeof(Crash) == 224 && offsetof(Crash, chain) == 48 && offsetof(Crash, delivery) == 136);
 
 /// A member's answer to the question of what to skip (runtime/cluster/skip_agreement.hpp). It is also a peer frame.
 struct SkipVote {
@@ -78,7 +79,7 @@ struct SkipVote {
   std::uint8_t is_halted = 0;
   std::uint8_t zero[4] = {};
 };
-static_assert(sizeof(SkipVote) == 160 && offsetof(SkipVote, proposal) == 40 && offsetof(SkipVote, is_cast) == 152);
+static_assert(sizeof(SkipVote) == 224 && offsetof(SkipVote, proposal) == 40 && offsetof(SkipVote, is_cast) == 216);
 
 /// Returns the skips that follow from the votes of all members. The order of the votes does not matter.
 [[nodiscard]] std::vector<Skip> decide_skips(std::span<const SkipVote> votes);
@@ -92,7 +93,7 @@ struct CrashRecord {
   Crash crash = {};
   SkipVote vote = {};  ///< Unless it is cast, only its round is used.
 };
-static_assert(sizeof(CrashRecord) == 360 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, vote) == 200);
+static_assert(sizeof(CrashRecord) == 488 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, vote) == 264);
 
 /// Thread-safe. The functions that return a Result block until the record is durable.
 class CrashFile {
@@ -131,6 +132,8 @@ class CrashFile {
   [[nodiscard]] Result<void> end_serving();
   /// Stops releasing, and stores the crash with the evidence. Ignores errors. Safe in a signal handler.
   void store_crash(const Crash& crash);
+  /// Adds the source line to the stored crash of `invocation`. Finding it may fail, so it is stored separately.
+  void store_source(const InvocationId& invocation, const CrashSource& source);
 
   /// Returns true if the process would lose acknowledged batches by exiting after a crash in `batch`. Another thread is
   /// writing them meanwhile. Safe in a signal handler.

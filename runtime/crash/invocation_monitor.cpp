@@ -95,6 +95,12 @@ bool InvocationMonitor::has_crashed(const InvocationId& id, const Delivery& deli
          });
 }
 
+std::string InvocationMonitor::source_of_skip(const InvocationId& id, const Delivery& delivery) const {
+  for (const Skip& skip : batch_skips_)
+    if (skip_covers(skip, id, delivery)) return skip.source.text();
+  return {};
+}
+
 bool InvocationMonitor::skips_saves() const {
   return std::ranges::any_of(
       batch_skips_, [this](const Skip& skip) { return skip.covers_saves() && skip.invocation != options_.unskip; });

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "base/descriptor.hpp"
@@ -66,6 +67,8 @@ class InvocationMonitor {
   }
   /// Returns true if the invocation is skipped because it has crashed itself, and not just because its handler has.
   [[nodiscard]] bool has_crashed(const InvocationId& id, const Delivery& delivery) const;
+  /// Returns the source line of the crash for which a skip covers the invocation, if there is one.
+  [[nodiscard]] std::string source_of_skip(const InvocationId& id, const Delivery& delivery) const;
   /// Returns true if the saves that the records of this batch demand must not run. One skip covers them all, because
   /// other actors are likely to crash too, and a skipped save loses nothing.
   [[nodiscard]] bool skips_saves() const;

@@ -113,7 +113,8 @@ Skip SkipChoice::by_operator() const {
 SkipChoice choose_skip(const Crash& crash, const CrashCause& cause, std::span<const Skip> earlier,
                        std::int64_t now_ns) {
   const InvocationInfo& invocation = crash.invocation;
-  if (crash.delivery == 0) return {{invocation.id, crash.chain}, "an earlier version of lockstep has recorded it"};
+  if (crash.delivery == 0)
+    return {{invocation.id, crash.chain}, "the record of the crash does not identify its message"};
 
   const bool is_save = invocation.kind == InvocationKind::save;
   Skip skip{.invocation = invocation.id,
@@ -127,7 +128,8 @@ SkipChoice choose_skip(const Crash& crash, const CrashCause& cause, std::span<co
             .build = crash.build,
             .delivery = crash.delivery,
             .stated_scope = is_save ? SkipScope::saves : SkipScope::invocation,
-            .delivery_kind = crash.delivery_kind};
+            .delivery_kind = crash.delivery_kind,
+            .source = crash.source};
   if (crash.is_in_rebuild != 0) return {skip, "a hosted object has failed in its rebuild"};
 
   // Nothing but its ID ties such a skip to its message, and another skip could renumber it.

@@ -114,7 +114,9 @@ TEST_CASE("only an operator skips a rebuild, a crash that a skip has not prevent
 }
 
 TEST_CASE("a skip matches its golden file, and one of an earlier version keeps its size") {
-  const Skip skip = Crashes().choose(kinds::call, 7, from(8)).by_operator();
+  Skip skip = Crashes().choose(kinds::call, 7, from(8)).by_operator();
+  skip.source = CrashSource::of("/" + std::string(60, 'a') + "/src/\x1b.cpp:13");
+  CHECK(skip.source.text() == "src/?.cpp:13");
   CHECK(dump(skip.bytes()) == golden("runtime/crash/golden/skip.hex", skip.bytes()));
   CHECK(Skip::decode(skip.bytes()) == skip);
 

@@ -70,6 +70,9 @@ ActorMetrics& HostHandle::metrics() const {
 const MetricSums& HostHandle::metric_sums() const {
   return host_->actors().derived().metric_sums();
 }
+std::string HostHandle::source_of_skip(const InvocationId& id, const Delivery& delivery) const {
+  return host_->monitor().source_of_skip(id, delivery);
+}
 TrapReporter& HostHandle::traps() const {
   return host_->traps();
 }

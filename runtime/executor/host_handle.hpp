@@ -15,8 +15,10 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "journal/format/invocation_id.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/executor/maintenance/compaction_receipt.hpp"
 #include "runtime/executor/shard.hpp"
@@ -72,6 +74,7 @@ class HostHandle {
   [[nodiscard]] ActorMetrics& metrics() const;
   [[nodiscard]] const MetricSums& metric_sums() const;
   [[nodiscard]] TrapReporter& traps() const;
+  [[nodiscard]] std::string source_of_skip(const InvocationId& id, const Delivery& delivery) const;
   [[nodiscard]] EvidenceRecorder* recorder() const;
   /// Thread-safe.
   [[nodiscard]] const StuckHandlers& stuck_handlers() const;

@@ -517,8 +517,12 @@ std::string status_page(const NodeView& node, bool has_token) {
   };
   if (const auto& poison = node.state.halted_before()) {
     const Skip skip = node.state.expected_skip();
-    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count,
-                                     std::string(effect_of(skip)), std::string(remaining_risk_of(skip))};
+    status.halted = NodeStatus::Halt{poison->invocation.id.text(),
+                                     describe(*poison),
+                                     poison->count,
+                                     poison->source.text(),
+                                     std::string(effect_of(skip)),
+                                     std::string(remaining_risk_of(skip))};
   }
   add_stuck_handlers(node, has_token, status);
   if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)

@@ -100,6 +100,7 @@ struct NodeStatus {
     std::string invocation = {};
     std::string description = {};
     std::uint64_t crashes = 0;
+    std::string source = {};        ///< As in TrapReport.
     std::string skip_effect = {};   ///< What `recover skip` would do.
     std::string skip_warning = {};  ///< What it would not prevent.
   };

@@ -23,6 +23,7 @@
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
+#include "runtime/crash/source_finder.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -264,7 +265,8 @@ class ClusterDiagnosis {
     const auto name = [](const ClusterRow* row) { return member_name(*row); };
     faults_.push_back(
         {"halted",
-         fmt::format("{} crashes the program, which has halted {}", halt.description, join(rows, " and ", name)),
+         fmt::format("{} crashes the program, which has halted {}{}", halt.description, join(rows, " and ", name),
+                     source_suffix(halt.source)),
          {skip_remedy(halt.skip_effect, halt.skip_warning) + command("recover skip " + halt.invocation),
           "or start the members with a build that fixes the handler; their logs have its backtrace",
           "or remove an outside cause, stop each halted member, and run this on its directory; without such a cause, "
@@ -536,7 +538,8 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
     if (crash.invocation.id.batch < record.first_unseen) skip.narrow();
     const std::string id = crash.invocation.id.text();
     faults.push_back({"halted",
-                      fmt::format("invocation {} crashes the program, which halts the node", id),
+                      fmt::format("invocation {} crashes the program, which halts the node{}", id,
+                                  source_suffix(crash.source.text())),
                       {skip_remedy(effect_of(skip), remaining_risk_of(skip)) + next_command("recover skip " + id, data),
                        "or start a build that fixes the handler; the log has its backtrace",
                        "or remove an outside cause, and run this; without such a cause, the node halts again: " +

@@ -268,9 +268,7 @@ def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
     for program in third, fourth:
         run(program, "upgrade", "--data", "data")
         with serve(program, "data") as node:
-            command = re.search(
-                "the audit is jammed; .*to see it, run: (.*)", node.wait_log("to see it")
-            ).group(1)
+            command = re.search("the audit is jammed; .*to see it, run: (.*)", node.wait_log("to see it")).group(1)
             node.stop()
 
     assert "--releases has its executable" in run(*shlex.split(command))

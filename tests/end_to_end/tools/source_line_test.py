@@ -103,6 +103,26 @@ def test_the_first_line_of_a_crash_report_names_the_line(program, how):
         assert named_lines(re.search("crashed the program.*", report)[0]) == [line(how)], report
 
 
+def test_a_halt_and_a_skip_name_the_line_of_their_crash():
+    program = builds[1]
+    with serve(program, "data") as node:
+        command = node.client_command("send", "worker/1", "trapping.Fail")
+        capture(*command, json.dumps({"where": "send", "how": "wild"}), "--timeout-ms", "2000", status=None)
+        node.finish(status=-SIGSEGV)
+    invocation = re.search(r"invocation (\S+) .* crashed", node.log_text())[1]
+    run(program, "serve", "--data", "data", "--listen", "127.0.0.1:0", status=-SIGSEGV)
+    assert line("wild") in run(program, "recover", "--data", "data", status=5)
+
+    with serve(program, "data", settings={"node.on_crash": "halt"}) as node:
+        assert node.status()["halted"]["source"].endswith(line("wild"))
+        node.stop()
+    with serve(program, "data") as node:
+        assert line("wild") in node.status()["skips"][0]
+        node.stop()
+    for target in "start..end", invocation:
+        assert line("wild") in run(program, "replay", "trace", target, "--data", "data")
+
+
 @each_build
 def test_gdb_stops_at_each_trap(program):
     stops = [("request", how) for how in ("second_at", "std_at", "after_catch", "rethrow", "assert", "null")]

@@ -66,7 +66,7 @@ export interface NodeStatus {
     count: number;
     first: { id: string; request: string; handler: string; trap: string; attempts: number }[];
   };
-  halted?: { description: string };
+  halted?: { description: string; source?: string };
   upgrade?: { phase: string; reason: string };
 }
 export interface ClusterStatus {

@@ -101,7 +101,8 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
       {halted && (
         <Notice kind="bad">
           <span>
-            <b>The node is halted:</b> {halted.description} crashes the program.
+            <b>The node is halted:</b> {halted.description} crashes the program
+            {halted.source && halted.source !== "unknown" && ` at ${halted.source}`}.
           </span>
         </Notice>
       )}

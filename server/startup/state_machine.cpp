@@ -73,7 +73,9 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
     bans.ban_after(skip, is_new ? env.clock.real_ns() : skip.time_ns + replay_ns);
   }
   for (const InvocationId& cause : state->skips_.unbanned) bans.unban(cause);
-  LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
+
+  // A replay that ends at an upgrade serves nothing. The next release needs the stored evidence to skip a crash.
+  if (!state->activation()) LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
   return state;
 }
 

@@ -587,7 +587,7 @@ Result<void> ServingNode::stop() {
   if (is_corrupt) state_->execution().scan_memory();  // The log then names the actor, whoever has raised the alarm.
   const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
   // The evidence lets a member take part in a skip before it has heard from a leader again.
-  if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());
+  if (env_.is_member()) LOCKSTEP_TRY(state_->crash_file().end_serving());
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !is_switching_) save_final_state(durable_index);

@@ -13,7 +13,7 @@
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "test_messages_generated.h"
-#include "tests/simulation/simulated_connection.hpp"
+#include "tests/simulation/failover_client.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
 namespace lockstep::testing {
@@ -122,105 +122,48 @@ struct Observations {
   std::set<std::uint64_t> skipped;
 };
 
-/// Sends requests and queries through a production session, which retries after a failure.
-class Client {
+/// Sends requests and queries, and records their results.
+class Client final : public FailoverClient {
  public:
   Client(SimulatedMembers& members, Observations& seen, std::uint64_t seed)
-      : members_(members), seen_(seen), random_(seed) {}
+      : FailoverClient(members, seed), seen_(seen) {}
 
-  /// Returns true if the client can send.
-  bool poll() {
-    session_.prepare_request(now());
-    if (!session_.is_connected()) {
-      connect();
-      return false;
-    }
-    read();
-    if (session_.state() == State::handshaking && now() > handshake_by_) fail_over();
-    if (session_.state() != State::ready) return false;
-    write_all(session_, network(), connection_, now());
-    if (!session_.pending().empty() && now() > session_.silence_deadline()) fail_over();
-    return session_.state() == State::ready && session_.can_request() && session_.pending().window_used() < 50;
-  }
   void request(const Operation& operation) {
     const std::uint64_t id = seen_.operations.size();
     seen_.operations.push_back(operation);
-    send({.kind = wire::FrameKind::request, .message_type = message_id<Do>}, {operation.target, 0, "reply", id},
-         builder_.encode<Do>(std::to_underlying(operation.route), id, 0U, ""));
+    submit({.kind = wire::FrameKind::request, .message_type = message_id<Do>}, {operation.target, 0, "reply", id},
+           builder_.encode<Do>(std::to_underlying(operation.route), id, 0U, ""));
   }
   void query(const Target& target, bool is_stale) {
-    send({.kind = wire::FrameKind::query,
-          .flags = is_stale ? wire::flag_stale : std::uint8_t{0},
-          .message_type = message_id<Look>},
-         {target, 0, "read", {}, is_stale ? 0 : seen_.digests.size()}, builder_.encode<Look>(std::uint32_t{latest}));
+    submit({.kind = wire::FrameKind::query,
+            .flags = is_stale ? wire::flag_stale : std::uint8_t{0},
+            .message_type = message_id<Look>},
+           {target, 0, "read", {}, is_stale ? 0 : seen_.digests.size()}, builder_.encode<Look>(std::uint32_t{latest}));
   }
-  void on_member_end(std::uint32_t member) {
-    if (!session_.is_connected() || member != member_) return;
-    read();
-    if (session_.is_connected()) session_.on_disconnected("the member has ended");
-  }
-  [[nodiscard]] bool is_idle() const { return session_.pending().empty(); }
   /// Returns the number of requests that a leader has answered.
   [[nodiscard]] std::uint64_t served() const { return served_; }
 
  private:
-  using State = client::Session::State;
-  static constexpr std::chrono::milliseconds timeout{300};
-
-  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(perimeter_); }
-  [[nodiscard]] client::Instant now() const {
-    return client::Instant(std::chrono::nanoseconds(members_.clock().steady_ns()));
-  }
-  void connect() {
-    if (session_.state() == State::failed) {
-      session_ = client::Session({members_.size(), timeout, timeout});
-      attempt_.reset();
-    }
-    if (!attempt_) attempt_ = session_.next_attempt(now(), client::Instant::max());
-    if (!attempt_ || now() < attempt_->start_at) return;
-    member_ = static_cast<std::uint32_t>(attempt_->node);
-    handshake_by_ = std::exchange(attempt_, std::nullopt)->handshake_by;
-    if (!members_.is_up(member_)) return session_.on_disconnected("the member is down");
-    perimeter_ = random_();
-    connection_ = network().connect();
-    session_.on_connected();
-    write_all(session_, network(), connection_, now());
-  }
-  void fail_over() {
-    network().client_closes(connection_);
-    session_.fail_over("timed out");
-  }
-  void send(wire::FrameHeader header, const Observations::Digest& expected, std::span<const std::byte> payload) {
+  void submit(wire::FrameHeader header, const Observations::Digest& expected, std::span<const std::byte> payload) {
     header.actor_type = expected.target.type;
     header.key = expected.target.key;
-    pending_[session_.pending().next_number()] = expected;
-    session_.send(header, payload);
+    pending_[send(header, payload)] = expected;
   }
-  void read() {
-    read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
-      if (!response.was_pending || !pending_.contains(response.request)) return;
-      Observations::Digest digest = pending_.extract(response.request).mapped();
-      if (digest.operation && response.error.code != wire::WireError::halted) ++served_;
-      if (response.kind == client::Response::Kind::reply) {
-        std::memcpy(&digest.value, response.payload.data(), sizeof digest.value);
-        seen_.digests.push_back(digest);
-      } else if (digest.operation && response.error.code == wire::WireError::trapped) {
-        seen_.skipped.insert(*digest.operation);
-      }
-    });
+  void on_response(const client::Response& response) override {
+    if (!pending_.contains(response.request)) return;
+    Observations::Digest digest = pending_.extract(response.request).mapped();
+    if (digest.operation && response.error.code != wire::WireError::halted) ++served_;
+    if (response.kind == client::Response::Kind::reply) {
+      std::memcpy(&digest.value, response.payload.data(), sizeof digest.value);
+      seen_.digests.push_back(digest);
+    } else if (digest.operation && response.error.code == wire::WireError::trapped) {
+      seen_.skipped.insert(*digest.operation);
+    }
   }
 
-  SimulatedMembers& members_;
   Observations& seen_;
-  std::mt19937_64 random_;
   MessageBuilder builder_{1024};
-  client::Session session_{{members_.size(), timeout, timeout}};
-  std::optional<client::ConnectAttempt> attempt_;
-  client::Instant handshake_by_;
-  std::uint32_t member_ = 0;
-  std::uint64_t perimeter_ = 0;
   std::uint64_t served_ = 0;
-  io::ConnectionId connection_{};
   std::map<std::uint64_t, Observations::Digest> pending_;
 };
 

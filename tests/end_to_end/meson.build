@@ -151,6 +151,10 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
 endforeach
 test('conditions', python, args: [pytest, files('cluster/conditions_test.py'), '-m', 'quick'], env: pytest_env, depends: patients,
   suite: 'end_to_end', timeout: 900, priority: 10)
+foreach name, row : {'fault_matrix': ['quick', 'end_to_end'], 'fault_matrix_rest': ['not quick', 'end_to_end_rest']}
+  test(name, python, args: [pytest, files('cluster/fault_matrix_test.py'), '-m', row[0]], env: pytest_env, depends: fault_matrix,
+    suite: row[1], timeout: 900, priority: 10)
+endforeach
 foreach role : ['standalone', 'leader', 'follower', 'learner']
   test('conditions_' + role, python, args: [pytest, files('cluster/conditions_test.py'), '-k', '@0@-idle or @0@-loaded'.format(role)],
     env: pytest_env, depends: patients, suite: 'end_to_end_rest', timeout: 1800, priority: 20)

@@ -17,6 +17,7 @@ accounts = f"{build}/examples/accounts/accounts"
 ledger_example = f"{build}/examples/ledger/ledger"
 venue = f"{build}/examples/venue/venue"
 hosted = [f"{build}/tests/programs/hosted/hosted-{release}" for release in (1, 2)]
+fault_matrix = [f"{build}/tests/programs/fault_matrix/fault_matrix-{release}" for release in (1, 2)]
 game = f"{build}/examples/game/game"
 worlds = [f"{build}/tests/programs/world/world-{release}" for release in (1, 2)]
 canvas, cards, echo, market, poison, shop, vault = (

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # Programs that only the tests, the demos and the benchmarks run.
-subdir('ledger')  # The simulations use its actors too.
+# The simulations use the actors of these two as well.
+subdir('fault_matrix')
+subdir('ledger')
 if get_option('unit_only')
   subdir_done()
 endif

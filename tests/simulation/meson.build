@@ -85,3 +85,13 @@ foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44}
   test(name + '_campaign', simulation_test, args: '-sf=*/@0@_simulation_test.cpp'.format(name), timeout: 600, suite: 'campaign',
     env: (name == 'crash' ? [] : fill_heap) + ['LOCKSTEP_SEEDS=@0@'.format(seeds)])
 endforeach
+
+# The fault simulation starts too many nodes for a sanitizer.
+if not sanitized
+  fault_sources = files('fault_simulation_test.cpp')
+  arguments = {'dependencies': [simulation_deps, fault_matrix_dep], 'override_options': tool_code}
+  fault_simulation_test = executable('fault_simulation_test', fault_sources, kwargs: arguments)
+  test('fault_simulation', fault_simulation_test, timeout: 600, suite: 'end_to_end', priority: 10)
+  test('fault_campaign', fault_simulation_test, env: 'LOCKSTEP_SEEDS=8', timeout: 900, suite: 'campaign')
+  test_files += {'test': 'fault_simulation', 'files': fault_sources, 'arguments': arguments}
+endif

@@ -45,17 +45,11 @@ groups:
       - alert: LockstepHalted
         expr: >-
           lockstep_halted == 1
-          or on (job, instance) lockstep_condition{name="halted"} == 1
+          or on (job, instance) lockstep_condition{name=~"halted|wide_ban"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has halted before a message that crashes the program"
+          summary: "{{ $labels.instance }} has halted before a handler that crashes, or bans it for all users or actors"
           runbook_url: docs/guides/operations.md#halted-node
-      - alert: LockstepWideBan
-        expr: lockstep_condition{name="wide_ban"} == 1
-        labels: {severity: critical}
-        annotations:
-          summary: "A handler that keeps crashing is banned for all users, or on all actors"
-          runbook_url: docs/reference/determinism.md#bans
       - alert: LockstepDiskFull
         expr: >-
           lockstep_disk_full == 1

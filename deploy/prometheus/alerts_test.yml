@@ -150,7 +150,6 @@ tests:
       - {series: 'lockstep_condition{name="memory_fault"}', values: '1'}
       - {series: 'lockstep_condition{name="halted"}', values: '1'}
       - {series: 'lockstep_halted', values: '1'}
-      - {series: 'lockstep_condition{name="wide_ban"}', values: '1'}
       - {series: 'lockstep_condition{name="disk_full"}', values: '0'}
     promql_expr_test:
       - expr: *firing
@@ -158,9 +157,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockstepFilesGone"}', value: 1}
           - {labels: '{alertname="LockstepMessagesLost"}', value: 1}
-          - {labels: '{alertname="LockstepWideBan"}', value: 1}
           - {labels: '{alertname="LockstepNeedsOperator"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
+          - {labels: '{alertname="LockstepHalted"}', value: 1}
+  - name: a ban of all users pages
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_condition{name="wide_ban"}', values: '1'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0s
+        exp_samples:
           - {labels: '{alertname="LockstepHalted"}', value: 1}
   - name: the alert for lost data clears once the member has caught up
     interval: 1m

@@ -455,8 +455,9 @@ void install_process_hooks() {
 }  // namespace
 
 std::uint64_t delivery_digest(const Delivery& delivery) {
-  const std::uint64_t parts[] = {delivery.target.type, delivery.target.key, delivery.message_type, delivery.sender.type,
-                                 delivery.sender.key,  delivery.cause_seq,  delivery.request,      kind_of(delivery)};
+  const std::uint64_t parts[] = {delivery.target.type, delivery.target.key, delivery.message_type,
+                                 delivery.sender.type, delivery.sender.key, delivery.cause_seq,
+                                 delivery.request,     kind_of(delivery),   delivery.payload.size()};
   return xxh3_64(std::as_bytes(std::span(parts))) | 1U;
 }
 

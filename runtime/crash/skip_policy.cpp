@@ -29,21 +29,27 @@ bool has_same_handler(const Skip& one, const Skip& other) {
   return one.actor_type == other.actor_type && one.message_type == other.message_type && are_both_outcomes_or_none;
 }
 
-/// A ban of the handler stops no send, and whoever may sign up must not be able to start one.
-bool may_suspend(const Skip& skip) {
-  return !is_send(skip) && (!skip.has_client() || has_reserve(skip.request.principal));
+/// Returns true if the skip rejects the request that led to its crash.
+bool rejects_cause(const Skip& skip) {
+  return skip.scope() == SkipScope::requests || skip.scope() == SkipScope::user_requests;
 }
 
-/// `crashes` ends with the present crash, as in the next two functions.
-std::size_t count_actors(std::span<const Skip> crashes) {
-  std::set<std::uint64_t> keys;
-  std::set<Principal> services;
+/// Returns the actor of each crash that counts for a suspension. `crashes` ends with the present one, as in the next
+/// functions. Returns nothing unless that one counts.
+std::vector<std::uint64_t> find_counted_actors(std::span<const Skip> crashes) {
+  std::vector<std::uint64_t> keys;
+  std::set<Principal> banned;
+  bool counts = false;
   for (const Skip& skip : crashes) {
-    if (!may_suspend(skip) || !has_same_handler(skip, crashes.back())) continue;
-    if (skip.has_client() && !services.insert(skip.request.principal).second) continue;
-    keys.insert(skip.key);
+    counts = !is_send(skip) && has_same_handler(skip, crashes.back());
+    if (counts && skip.has_client()) {
+      const bool is_first = banned.insert(skip.request.principal).second;
+      const bool is_service = has_reserve(skip.request.principal);
+      counts = rejects_cause(skip) ? is_service && is_first : is_service || !is_first;
+    }
+    if (counts) keys.push_back(skip.key);
   }
-  return keys.size();
+  return counts ? keys : std::vector<std::uint64_t>();
 }
 
 std::size_t count_users(std::span<const Skip> crashes) {
@@ -59,28 +65,25 @@ std::size_t count_users(std::span<const Skip> crashes) {
 }
 
 std::size_t count_lost_sends(std::span<const Skip> crashes) {
-  std::set<std::uint64_t> sends;
-  for (const Skip& skip : crashes)
-    if (is_send(skip) && skip.scope() == SkipScope::invocation && is_within_hour(skip, crashes.back()))
-      sends.insert(skip.delivery);
-  return sends.size();
+  return static_cast<std::size_t>(std::ranges::count_if(crashes, [&](const Skip& skip) {
+    return is_send(skip) && skip.scope() == SkipScope::invocation && is_within_hour(skip, crashes.back());
+  }));
 }
 
-SkipScope choose_scope(std::span<const Skip> crashes, const CrashCause& cause) {
+/// The present crash has the narrowest scope that could remove its cause.
+SkipScope widen_scope(std::span<const Skip> crashes) {
   const Skip& last = crashes.back();
-  if (may_suspend(last) && count_actors(crashes) >= actors_before_suspension) return SkipScope::all_actors;
+  const std::vector<std::uint64_t> keys = find_counted_actors(crashes);
+  if (std::set(keys.begin(), keys.end()).size() >= actors_before_suspension) return SkipScope::all_actors;
 
-  if (cause.is_in_batch) {
-    const bool is_last_resort = is_user(cause.request.principal) && count_users(crashes) >= users_before_last_resort;
+  if (rejects_cause(last)) {
+    const bool is_last_resort = is_user(last.request.principal) && count_users(crashes) >= users_before_last_resort;
     return is_last_resort ? SkipScope::user_requests : SkipScope::requests;
   }
-  if (last.has_client() || is_send(last)) return SkipScope::invocation;
+  if (keys.empty()) return SkipScope::invocation;
 
-  const auto is_on_same_actor = [&](const Skip& skip) {
-    return may_suspend(skip) && has_same_handler(skip, last) && skip.key == last.key;
-  };
   const bool can_be_stuck = (last.delivery_kind & (delivery_kinds::timer | delivery_kinds::outcome)) != 0;
-  const bool is_first = std::ranges::count_if(crashes, is_on_same_actor) == 1;
+  const bool is_first = std::ranges::count(keys, last.key) == 1;
   return can_be_stuck && is_first ? SkipScope::invocation : SkipScope::actor;
 }
 
@@ -138,9 +141,10 @@ SkipChoice choose_skip(const Crash& crash, const CrashCause& cause, std::span<co
   };
   if (std::ranges::any_of(earlier, could_move)) return {skip, "an operator has skipped a later invocation by its ID"};
 
+  if (cause.is_in_batch) skip.stated_scope = SkipScope::requests;
   std::vector<Skip> crashes = recent_skips_of(earlier, crash.build, now_ns);
   crashes.push_back(skip);
-  if (!is_save) skip.stated_scope = choose_scope(crashes, cause);
+  if (!is_save) skip.stated_scope = widen_scope(crashes);
   crashes.back() = skip;
 
   const auto has_failed = [&](const Skip& each) {

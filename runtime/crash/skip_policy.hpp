@@ -9,11 +9,12 @@
 ///     is the handler's on a third actor, within a day (1)     the handler on all actors, except for sends
 ///     follows a request in its batch, of the 20th user (2)    the requests of that type from all users
 ///     follows a request in its batch                          the requests of that type from that principal
-///     follows an older request, or is in a send               the invocation
+///     is in a send, or does not count (1)                     the invocation
 ///     is in a call, or repeats on its actor                   the handler on that actor, except for sends
 ///     is in a timer, an outcome or upgraded()                 the invocation, which is then stuck
 ///
-///     (1) No crash of a user or an anonymous client counts, and each service counts once.
+///     (1) A crash whose request can be rejected counts only for a service, and once. After an older request of any
+///         other client, a crash counts only if the ban of that client has not helped.
 ///     (2) Within an hour.
 ///
 /// Whether a skip is safe is decided elsewhere (crash_record.hpp). Bans continues a skip beyond the end of the log.

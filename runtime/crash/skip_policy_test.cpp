@@ -18,7 +18,7 @@ struct Crashes {
     ++batch;
     const InvocationInfo crashed{.id = {batch, 0, 1}, .key = key, .actor_type = 5, .message_type = 6};
     const SkipChoice choice =
-        choose_skip({.invocation = crashed, .delivery_kind = kind, .delivery = batch}, cause, skips, now_ns);
+        choose_skip({.invocation = crashed, .delivery_kind = kind, .delivery = 1}, cause, skips, now_ns);
     if (choice.obstacle.empty()) skips.push_back(choice.skip);
     return choice;
   }
@@ -57,6 +57,17 @@ TEST_CASE("users shut out other users only if 20 of them crash within an hour") 
     CHECK(crashes.next(kinds::call, 1, from(7)) == requests);
     CHECK(crashes.next(kinds::call, 1, from(first_user, false)) == invocation);
   }
+}
+
+TEST_CASE("an older request suspends a handler only if the ban of its user does not help") {
+  Crashes crashes;
+  for (std::uint64_t user = 1; user <= 10; ++user)
+    CHECK(crashes.next(kinds::outcome, user, from(first_user + user, false)) == invocation);
+
+  const CrashCause sweep = from(first_user + 1, false);
+  CHECK(crashes.next(kinds::outcome, 11, sweep) == invocation);
+  CHECK(crashes.next(kinds::outcome, 12, sweep) == invocation);
+  CHECK(crashes.next(kinds::outcome, 13, sweep) == all_actors);
 }
 
 TEST_CASE("a skip widens to the actor and to all actors only if the narrower one has not helped") {

@@ -92,7 +92,13 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 }  // namespace
 
 void Skips::note_record(const Skip& skip, std::uint64_t index) {
-  std::erase(unrecorded, skip);
+  // Two members that cannot reach each other may have confirmed different skips of one crash. Clients may have the
+  // results of the recorded one, so the other must stay out of the journal.
+  const auto is_superseded = [&](const Skip& other) {
+    return other == skip || (skip.is_by_operator() && other.is_by_operator() && other.invocation == skip.invocation &&
+                             other.delivery == skip.delivery);
+  };
+  std::erase_if(unrecorded, is_superseded);
   if (skip.is_by_operator()) record_batches.emplace(std::pair(skip.invocation, skip.delivery), index);
 }
 

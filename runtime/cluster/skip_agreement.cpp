@@ -249,7 +249,8 @@ void SkipAgreement::on_connected(consensus::NodeId peer) {
 }
 
 void SkipAgreement::on_skip(consensus::NodeId peer, const Skip& skip) {
-  if (is_known(skip)) return;
+  const bool is_superseded = skip.is_by_operator() && skips_.record_batches.contains({skip.invocation, skip.delivery});
+  if (is_known(skip) || is_superseded) return;
   if (context_.is_log_only || skip.invocation.batch > context_.pool.executed_by_all()) return adopt(skip);
   log(LogLevel::warning, "cluster",
       "node {} skips invocation {}, but this member has executed it; waiting for the skip record to arrive in the log",

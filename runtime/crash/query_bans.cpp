@@ -32,9 +32,9 @@ bool QueryBans::History::has_many_recent_offenders(std::int64_t now_ns) const {
   constexpr std::int64_t hour_ns = 3'600'000'000'000;
   if (offenders.size() < users_before_last_resort) return false;
 
-  // Memory does not come back, so neither does the handler.
-  const std::int64_t failed_ns = offenders[offenders.size() - users_before_last_resort].failed_ns;
-  return leaked_bytes >= leak_limit_bytes || failed_ns > now_ns - hour_ns;
+  // Leaked memory does not come back, so time stands still at the last failure.
+  const std::int64_t end_ns = leaked_bytes >= leak_limit_bytes ? offenders.back().failed_ns : now_ns;
+  return offenders[offenders.size() - users_before_last_resort].failed_ns > end_ns - hour_ns;
 }
 
 std::optional<TimeLimit> QueryBans::admit(const Source& source, std::int64_t now_ns) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "base/log.hpp"
 #include "lockstep/address.hpp"
 
 namespace lockstep {
@@ -37,7 +38,12 @@ bool Bans::is_wide(const Target& target) {
 
 void Bans::ban_after(const Skip& skip, std::int64_t start_ns) {
   const std::lock_guard guard(mutex_);
-  if (const auto target = ban_target_of(skip)) start(*target, Cause::crash, skip.invocation, start_ns);
+  const std::optional<Target> target = ban_target_of(skip);
+  if (!target || start(*target, Cause::crash, skip.invocation, start_ns)) return;
+
+  log(LogLevel::error, "node",
+      "cannot ban the handler of invocation {}, because {} handlers are banned already; fix them",
+      skip.invocation.text(), HandlerBan::max_per_record);
 }
 
 bool Bans::ban(const Target& target, Cause cause, const InvocationId& invocation, std::int64_t now_ns) {

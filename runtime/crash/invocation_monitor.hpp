@@ -73,7 +73,7 @@ class InvocationMonitor {
   /// other actors are likely to crash too, and a skipped save loses nothing.
   [[nodiscard]] bool skips_saves() const;
 
-  /// Accounts for the heap memory of a handler that a null dereference or a failed assertion has ended. Such a trap
+  /// Accounts for the heap memory of a handler that a null dereference, an assertion or an abort has ended. Such a trap
   /// runs no destructors. `request` is the client's request that led to it, if that is known.
   void note_abandoned(const Delivery& delivery, const std::optional<Skip::Request>& request);
 

@@ -324,7 +324,7 @@ inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delive
   const std::uint32_t number = actors_.shard_of(address).number;
   services_.invocations[number] += 1;
 
-  // The crash handler takes this for a request, which a node may skip by itself.
+  // The record of a crash identifies an invocation by its delivery.
   const Delivery request{.target = address};
   const Delivery* const latest = std::exchange(context_.delivery_, &request);
   monitor_.enter({.id = {batch, number, services_.invocations[number]},

@@ -534,7 +534,8 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, data));
   const Crash& crash = record.crash;
   if (crash.halts() && !is_skipped(disk, data, crash)) {
-    Skip skip = choose_stored_skip(disk, data, crash);
+    const bool is_member = LOCKSTEP_TRY(load_hard_state(disk, data)).is_member();
+    Skip skip = is_member ? Skip{crash.invocation.id} : choose_stored_skip(disk, data, crash);
     if (crash.invocation.id.batch < record.first_unseen) skip.narrow();
     const std::string id = crash.invocation.id.text();
     faults.push_back({"halted",

@@ -165,9 +165,10 @@ def test_one_skip_rejects_a_burst_of_requests_whose_sends_crash(new_cluster, is_
         skip(cluster, cluster.nodes[halted].status()["halted"]["invocation"], cluster.admin(halted), "--confirm")
         cluster.start(2)
     else:
-        cluster.wait(
+        wait_until(
             "the burst is skipped",
             lambda: cluster.restart_exited() or all(node.try_status().get("skips") for node in cluster.nodes),
+            cluster.logs,
         )
 
     assert poison_add(cluster, 1) == 2

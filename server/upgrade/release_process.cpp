@@ -74,6 +74,17 @@ Result<ChildProcess> start_without_data_limit(const ChildOptions& options) {
   return child;
 }
 
+/// Returns the start of the last crash report, which names the source line, or else the end of the output.
+std::string quote_failure(std::string_view output) {
+  constexpr std::size_t max_bytes = 2048;
+  if (output.ends_with('\n')) output.remove_suffix(1);
+
+  const std::size_t crash = output.rfind(" crashed the program: ");
+  if (crash == std::string_view::npos)
+    return std::string(output.substr(output.size() - std::min(output.size(), max_bytes)));
+  return std::string(output.substr(output.rfind('\n', crash) + 1, max_bytes));
+}
+
 }  // namespace
 
 std::future<Result<UpgradeMessage>> ReleaseProcess::start(Job job) {
@@ -138,8 +149,7 @@ Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int 
   const ExitStatus status = LOCKSTEP_TRY(await_exit(std::move(child)));
   const std::string bytes = read_memory_file(report.get(), 1 << 20);
   if (!bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));
-  std::string output = read_memory_file(errors.get(), 2048);
-  if (output.ends_with('\n')) output.pop_back();
+  const std::string output = quote_failure(read_memory_file(errors.get(), 1 << 20));
   const std::string how = status.signal != 0 ? fmt::format("crashed ({})", ::strsignal(status.signal)) : status.text();
   return fail(ErrorCode::incomplete, fmt::format("{} {} before it finished the migration{}{}", executable_->path(), how,
                                                  output.empty() ? "" : ": ", output));

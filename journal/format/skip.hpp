@@ -86,11 +86,13 @@ enum class SkipScope : std::uint8_t {
   requests = 2,       ///< The requests of one type from one principal.
   user_requests = 3,  ///< The requests of one type from all users.
   actor = 4,          ///< The handler, on the actor that crashed.
-  all_actors = 5,     ///< The handler, on all actors.
+  all_actors = 5,     ///< The handler, on all actors. If `is_of_owner`, on those of users.
   saves = 6,          ///< The saves of hosted objects that records demand.
 };
 
 struct Skip {
+  static constexpr std::uint64_t first_user_key = 1'000'000'000'000;  ///< The SDK's `first_user`.
+
   InvocationId invocation = {};  ///< The invocation that crashed. Its batch is the first of the range.
   Digest chain = {};             ///< The chain hash of that batch, or zero if it is unknown.
 
@@ -115,7 +117,8 @@ struct Skip {
   SkipScope stated_scope = SkipScope::unstated;
   std::uint8_t delivery_kind = 0;  ///< Of the invocation.
   std::uint8_t has_operator = 0;   ///< 1 if an operator has asked for the skip.
-  std::uint8_t zero[5] = {};
+  std::uint8_t is_of_owner = 0;    ///< 1 for a timer or an outcome of an actor that a user owns.
+  std::uint8_t zero[4] = {};
   CrashSource source = {};
 
   [[nodiscard]] SkipScope scope() const {
@@ -139,6 +142,7 @@ struct Skip {
     using namespace delivery_kinds;
     if (stated_scope == SkipScope::unstated) return {actor_type, message_type};
     if (stated_scope != SkipScope::all_actors) return {actor_type, message_type, key, key, delivery_kind};
+    if (is_of_owner != 0) return {actor_type, message_type, first_user_key, UINT64_MAX, delivery_kind};
     // answered() and failed() have the message type of their call, but they are other handlers than its on().
     const int kinds = delivery_kind == outcome ? outcome : delivery_kinds::request | call | timer;
     return {.actor_type = actor_type, .message_type = message_type, .kinds = static_cast<std::uint64_t>(kinds)};

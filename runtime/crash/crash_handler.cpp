@@ -2,6 +2,7 @@
 #include "runtime/crash/crash_handler.hpp"
 
 #include <dlfcn.h>
+#include <err.h>
 #include <pthread.h>
 #include <sys/mman.h>
 #include <unistd.h>
@@ -11,6 +12,7 @@
 #include <atomic>
 #include <cassert>
 #include <csignal>
+#include <cstdarg>
 #include <cstddef>
 #include <cstdint>
 #include <cstdlib>
@@ -77,6 +79,13 @@ SignalStack::SignalStack() : handler_stack_(std::make_unique_for_overwrite<std::
 }
 
 SignalStack::~SignalStack() {
+  // The C library calls its own exit(), as in error(), which begins with the destructors of this thread.
+  if (CrashContext* const context = active_crash_context) {
+    context->cause = "call to exit() in the C library";
+    context->recovery = nullptr;
+    abort_process();
+  }
+
   open_reserve();  // Remove the page protection, because the C library reuses this stack for other threads.
   sigaltstack(&previous_, nullptr);
 }
@@ -410,6 +419,19 @@ bool is_in_user_code() {
   abort_process();
 }
 
+[[noreturn]] void trap_or_exit(int status) {
+  trap_as_aborted("exit()");
+  exit_outside_user_code("exit", status, "call to exit()");
+}
+
+/// Returns true for a timer or an outcome of an actor that a user owns. Nothing records who has started it.
+bool is_work_of_owner(const Application& application, const Delivery& delivery) {
+  const ActorType* const type = application.actor(delivery.target.type);
+  if (type == nullptr || !type->keys.is_integer() || !is_user(delivery.target.key)) return false;
+  const bool has_owner = std::ranges::count(type->handlers, Access::owner, &Handler::access) != 0;
+  return has_owner && (delivery.is_timer() || delivery.is_outcome());
+}
+
 /// Lets the child of a handler end like any process. It must neither continue as the executor nor record a crash.
 void on_fork_in_child() {
   if (TrapLanding::current == nullptr) return;
@@ -473,6 +495,7 @@ Crash record_crash(CrashContext& context) {
     crash.string_key = delivery->target.string_key;
     crash.delivery = delivery_digest(*delivery);
     crash.delivery_kind = kind_of(*delivery);
+    crash.is_of_owner = is_work_of_owner(*context.application, *delivery) ? 1 : 0;
   }
   crash.is_in_rebuild = context.marker->is_paused() || context.has_wrong_object ? 1 : 0;
   if (context.file != nullptr && crash.invocation.id.is_valid()) {
@@ -602,13 +625,35 @@ extern "C" void abort() noexcept {
 }
 
 extern "C" void exit(int status) noexcept {
-  lockstep::trap_as_aborted("exit()");
-  lockstep::exit_outside_user_code("exit", status, "call to exit()");
+  lockstep::trap_or_exit(status);
 }
 
 extern "C" void quick_exit(int status) noexcept {
   lockstep::trap_as_aborted("quick_exit()");
   lockstep::exit_outside_user_code("quick_exit", status, "call to quick_exit()");
+}
+
+// The C library's versions of err(3) would bypass the exit() above. A program may use these names for itself.
+extern "C" [[gnu::weak]] void verr(int status, const char* format, va_list arguments) {
+  vwarn(format, arguments);
+  lockstep::trap_or_exit(status);
+}
+
+extern "C" [[gnu::weak]] void verrx(int status, const char* format, va_list arguments) {
+  vwarnx(format, arguments);
+  lockstep::trap_or_exit(status);
+}
+
+extern "C" [[gnu::weak]] void err(int status, const char* format, ...) {
+  va_list arguments;
+  va_start(arguments, format);
+  verr(status, format, arguments);
+}
+
+extern "C" [[gnu::weak]] void errx(int status, const char* format, ...) {
+  va_list arguments;
+  va_start(arguments, format);
+  verrx(status, format, arguments);
 }
 
 // Code from g++ calls this function when it finds a zero divisor. The runtime of a sanitizer may replace it.

@@ -52,7 +52,8 @@ struct Crash {
   StringKey string_key = {};       ///< Of the invocation's actor.
   std::uint8_t delivery_kind = 0;  ///< See Skip, as for `delivery` and `build`.
   std::uint8_t is_in_rebuild = 0;  ///< 1 if the rebuild of a hosted object may have caused the crash.
-  std::uint8_t zero[2] = {};
+  std::uint8_t is_of_owner = 0;    ///< See Skip.
+  std::uint8_t zero = 0;
   /// The number of processes in a row that crashed before they had finished the batch of the previous crash.
   std::uint32_t count = 0;
   std::uint64_t delivery = 0;  ///< 0 if it is unknown, as in a record of lockstep 0.6.

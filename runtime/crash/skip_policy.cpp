@@ -13,6 +13,8 @@
 namespace lockstep {
 namespace {
 
+static_assert(Skip::first_user_key == first_user);
+
 constexpr std::int64_t skip_hour_ns = 3'600'000'000'000;
 
 bool is_send(const Skip& skip) {
@@ -37,11 +39,13 @@ bool rejects_cause(const Skip& skip) {
 /// Returns the actor of each crash that counts for a suspension. `crashes` ends with the present one, as in the next
 /// functions. Returns nothing unless that one counts.
 std::vector<std::uint64_t> find_counted_actors(std::span<const Skip> crashes) {
+  const Skip& last = crashes.back();
   std::vector<std::uint64_t> keys;
   std::set<Principal> banned;
   bool counts = false;
   for (const Skip& skip : crashes) {
-    counts = !is_send(skip) && has_same_handler(skip, crashes.back());
+    counts = !is_send(skip) && has_same_handler(skip, last) && skip.is_of_owner == last.is_of_owner;
+    if (last.is_of_owner != 0 && !is_within_hour(skip, last)) counts = false;
     if (counts && skip.has_client()) {
       const bool is_first = banned.insert(skip.request.principal).second;
       const bool is_service = has_reserve(skip.request.principal);
@@ -74,7 +78,8 @@ std::size_t count_lost_sends(std::span<const Skip> crashes) {
 SkipScope widen_scope(std::span<const Skip> crashes) {
   const Skip& last = crashes.back();
   const std::vector<std::uint64_t> keys = find_counted_actors(crashes);
-  if (std::set(keys.begin(), keys.end()).size() >= actors_before_suspension) return SkipScope::all_actors;
+  const std::size_t limit = last.is_of_owner != 0 ? users_before_last_resort : actors_before_suspension;
+  if (std::set(keys.begin(), keys.end()).size() >= limit) return SkipScope::all_actors;
 
   if (rejects_cause(last)) {
     const bool is_last_resort = is_user(last.request.principal) && count_users(crashes) >= users_before_last_resort;
@@ -132,6 +137,7 @@ SkipChoice choose_skip(const Crash& crash, const CrashCause& cause, std::span<co
             .delivery = crash.delivery,
             .stated_scope = is_save ? SkipScope::saves : SkipScope::invocation,
             .delivery_kind = crash.delivery_kind,
+            .is_of_owner = cause.request.actor_type == 0 ? crash.is_of_owner : std::uint8_t{0},
             .source = crash.source};
   if (crash.is_in_rebuild != 0) return {skip, "a hosted object has failed in its rebuild"};
 
@@ -180,7 +186,8 @@ std::string_view effect_of(const Skip& skip) {
     case SkipScope::actor:
       return "suspends that handler on that actor";
     case SkipScope::all_actors:
-      return "suspends that handler on all actors";
+      return skip.is_of_owner != 0 ? "suspends that handler on the actors of all users"
+                                   : "suspends that handler on all actors";
     case SkipScope::saves:
       return "omits the saves of hosted objects";
     case SkipScope::unstated:

@@ -14,7 +14,8 @@
 ///     is in a timer, an outcome or upgraded()                 the invocation, which is then stuck
 ///
 ///     (1) A crash whose request can be rejected counts only for a service, and once. After an older request of any
-///         other client, a crash counts only if the ban of that client has not helped.
+///         other client, a crash counts only if the ban of that client has not helped. Users can start the timers
+///         of their own actors, so those count separately, as in (2), and suspend only the users' actors.
 ///     (2) Within an hour.
 ///
 /// Whether a skip is safe is decided elsewhere (crash_record.hpp). Bans continues a skip beyond the end of the log.

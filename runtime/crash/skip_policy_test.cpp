@@ -18,7 +18,8 @@ struct Crashes {
     ++batch;
     const InvocationInfo crashed{.id = {batch, 0, 1}, .key = key, .actor_type = 5, .message_type = 6};
     const SkipChoice choice =
-        choose_skip({.invocation = crashed, .delivery_kind = kind, .delivery = 1}, cause, skips, now_ns);
+        choose_skip({.invocation = crashed, .delivery_kind = kind, .is_of_owner = is_user(key), .delivery = 1}, cause,
+                    skips, now_ns);
     if (choice.obstacle.empty()) skips.push_back(choice.skip);
     return choice;
   }
@@ -83,6 +84,15 @@ TEST_CASE("a skip widens to the actor and to all actors only if the narrower one
     crashes.now_ns += 24 * 60 * minute_ns;
     CHECK(crashes.next(kind, 10) == first);
   }
+}
+
+TEST_CASE("the timers of users' own actors are suspended only as the last resort, and spare the services") {
+  Crashes crashes;
+  for (std::uint64_t user = 1; user < 20; ++user) CHECK(crashes.next(kinds::timer, first_user + user) == invocation);
+  CHECK(crashes.next(kinds::timer, 7) == invocation);
+
+  const Skip last = crashes.choose(kinds::timer, first_user + 20).skip;
+  CHECK(last.handler() == HandlerBan{5, 6, first_user, UINT64_MAX, kinds::timer});
 }
 
 TEST_CASE("three services on three actors suspend a handler") {

@@ -393,7 +393,10 @@ std::string describe_ban(const Application& application, const Bans::ActiveBan& 
   if (const auto* const request = std::get_if<Skip::Request>(&ban.target))
     scope = has_token ? fmt::format("for principal {}", request->principal) : "for one principal";
   const auto* const handler = std::get_if<HandlerBan>(&ban.target);
-  if (handler != nullptr) scope = handler->is_of_one_actor() ? "on one actor" : "on all actors";
+  if (handler != nullptr)
+    scope = handler->is_of_one_actor() ? "on one actor"
+            : handler->first_key == 0  ? "on all actors"
+                                       : "on all users' actors";
   const bool is_of_outcome = handler != nullptr && handler->kinds == delivery_kinds::outcome;
 
   return fmt::format("{}{} to {} is banned {} for another {} s, because it {}", is_of_outcome ? "the outcome of " : "",

@@ -18,7 +18,11 @@ aborted_traps = 'lockstep_traps_total{kind="aborted"}'
 
 library_source = """
 #include <assert.h>
+#include <err.h>
+#include <error.h>
 #include <stdlib.h>
+void library_errx(void) { errx(1, "bad input"); }
+void library_error(void) { error(1, 0, "bad input"); }
 void library_abort(void) { abort(); }
 void library_exit(void) { exit(1); }
 void library_quick_exit(void) { quick_exit(1); }
@@ -61,6 +65,7 @@ def replay(*options):
         ("terminate", "std::terminate() was called for an exception:  [31mred"),
         ("library_abort", "abort()"),
         ("library_exit", "exit()"),
+        ("library_errx", "exit()"),
         ("library_quick_exit", "quick_exit()"),
     ],
 )
@@ -133,6 +138,7 @@ def test_a_cluster_serves_on(new_cluster, is_member_down):
         ("lockstep_assert", "the test must fail"),
         ("double_free", "abort signal"),
         ("raise_abort", "abort signal"),
+        ("library_error", "call to exit() in the C library"),
         ("abort_in_signal_handler", "call to abort()"),
         ("abort_in_allocator", "call to abort()"),
     ],
@@ -141,6 +147,8 @@ def test_a_fault_of_the_host_is_a_crash(how, phrase):
     """hosted/hosted_rebuilds_test.py has the abort in a rebuild."""
     skip_if_sanitized()
     env = {"LD_PRELOAD": build_library(allocator_source)} if how == "abort_in_allocator" else {}
+    if how.startswith("library_"):
+        build_library(library_source)
     with serve("data", env=env) as node:
         _connection = send_fault(node, "request", how)
         node.finish(status=-SIGABRT)

@@ -171,7 +171,7 @@ TEST_CASE("a call that crashes its callee's group fails, and the other calls com
     for (std::uint32_t i = 0; i != eu.size(); ++i)
       if (!eu.is_up(i)) eu.start(i);
     linked.run_for(10ms);
-    return join(leader_status(eu).alerts, "").contains("regions.Credit to office is banned on the actor that crashed");
+    return join(leader_status(eu).alerts, "").contains("regions.Credit to office is banned on one actor");
   };
   const bool is_banned = linked.run_until(restart_members, 20s);
   before_credit = nullptr;

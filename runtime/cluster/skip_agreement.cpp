@@ -343,18 +343,21 @@ std::optional<Result<Skip>> SkipAgreement::try_request(const Request& request) {
   if (2 * voters <= consensus::voter_count(members))
     return fail(ErrorCode::incomplete,
                 fmt::format("{} did not reply; start at least a majority of the voters", join(silent, " and ")));
+
+  Skip skip = choice_.by_operator();
+  if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
+  skip.extend_to(last_index);
+  if (!unsure.empty()) skip.narrow();
   if (request.is_confirmed) {
-    Skip skip = choice_.by_operator();
-    if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
-    skip.extend_to(last_index);
-    if (!unsure.empty()) skip.narrow();
     end_round({skip});
     return skip;
   }
+
+  const std::string coverage = fmt::format("; the skip {}, up to batch {}", effect_of(skip), skip.end_batch());
   if (!silent.empty())
     return fail(ErrorCode::incomplete,
-                needs_confirmation(id, join(silent, " and ") + " did not reply").error().message);
-  if (!unsure.empty()) return needs_confirmation(id, join(unsure, " and ") + " cannot rule that out");
+                needs_confirmation(id, join(silent, " and ") + " did not reply" + coverage).error().message);
+  if (!unsure.empty()) return needs_confirmation(id, join(unsure, " and ") + " cannot rule that out" + coverage);
   return fail(ErrorCode::incomplete,
               "the members have not finished their vote; run the command again, and pass --confirm if this lasts");
 }

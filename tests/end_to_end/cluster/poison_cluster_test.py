@@ -89,6 +89,7 @@ def absent_members_agree(cluster):
     invocation, admin = halt(cluster)
     command = (lockstep, "recover", "skip", invocation, "--admin", admin)
     cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
+    fails(5, ["that principal's other requests of that type, up to batch"], *command)
     skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.

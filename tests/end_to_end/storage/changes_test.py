@@ -276,6 +276,17 @@ def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
     assert re.search(rf"set by \S+ for seq {jam['seq']}\b", trace), trace
 
 
+def test_a_crash_in_the_trial_of_an_upgrade_is_quoted_from_its_first_line():
+    first, second = install(1), install(2)
+    config = write_config("node.toml", node_settings)
+    with Node(first, "data", "--config", config, *installed, env={"SHOP_CRASHES_IN_UPGRADED": "1"}) as node:
+        deposit(first, node, "shop.Wallet/1", 7)
+
+        error = capture(second, "upgrade", "2", "--admin", node.addresses["admin"], status=5).stderr
+        assert "upgraded() of shop.Wallet/1) crashed the program: segmentation fault" in error.splitlines()[0], error
+        assert deposit(first, node, "shop.Wallet/1", 1) == {"cents": 8, "points": 2}
+
+
 def test_a_failed_upgraded_is_reported_and_retried():
     first, second = install(1), install(2)
     with serve(first, "data") as node:

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Six releases of a shop, and one harmful build. changes_test.py patches `variant` in copies of this program.
+#include <cstdint>
 #include <cstdlib>
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
@@ -14,6 +15,8 @@ using namespace std::chrono_literals;
 const volatile char variant[] = "variant=1";
 bool fails_to_upgrade = false;  // A fault that a trial does not have.
 bool fails_to_move = false;
+bool crashes_in_upgraded = false;
+volatile std::uintptr_t unmapped = 0x4000'0000;
 
 /// The timer that release 2 adds and release 6 retires.
 struct Auditor {
@@ -59,6 +62,7 @@ struct Wallet {
   void start(lockstep::Context& cx) { auditor.schedule(cx); }
   void upgraded(lockstep::From<1>, lockstep::Context& cx) {
     if (fails_to_upgrade) throw std::runtime_error("the wallet cannot be upgraded");
+    if (crashes_in_upgraded) *reinterpret_cast<volatile int*>(unmapped) = 1;
     auditor.schedule(cx);
   }
 
@@ -195,6 +199,7 @@ struct Account {
 int main(int argc, char** argv) {
   using namespace shop;
   fails_to_upgrade = std::getenv("SHOP_FAILS_TO_UPGRADE") != nullptr;
+  crashes_in_upgraded = std::getenv("SHOP_CRASHES_IN_UPGRADED") != nullptr;
   fails_to_move = std::getenv("SHOP_FAILS_TO_MOVE") != nullptr;
   switch (variant[8]) {
     case '1':

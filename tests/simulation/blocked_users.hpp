@@ -110,9 +110,19 @@ class BlockedUsers {
     return expected.change;
   }
 
+  /// A forwarded hello gets its answer from whichever member the follower takes for the leader.
+  bool have_all_executed(Principal user) {
+    for (std::uint32_t member = 0; member != members_.size(); ++member) {
+      if (members_.is_retired(member)) continue;
+      if (ask(member, "blocked")["outcome"] != "done" || executed_change(member, user) == 0) return false;
+    }
+    return true;
+  }
+
   void sign_in(std::uint32_t member, Principal user) {
     if (ask(member, "blocked")["outcome"] != "done") return;
-    const std::uint64_t executed = executed_change(member, user);
+    const bool is_forwarded = members_.at(member).config().forward;
+    const std::uint64_t executed = is_forwarded && !have_all_executed(user) ? 0 : executed_change(member, user);
     auto probe =
         std::ranges::find_if(probes_, [&](const Probe& each) { return each.member == member && each.user == user; });
     if (probe == probes_.end()) {
@@ -127,7 +137,7 @@ class BlockedUsers {
 
   void read(Probe& probe) {
     const Expectation& expected = expected_[probe.user];
-    for (const ReadFrame& answer : frames_of(probe.socket.read())) {
+    for (const ReadFrame& answer : frames_of(probe.socket.read_frames())) {
       const bool is_admitted = answer.header.kind == wire::FrameKind::hello_ok;
       if (!is_admitted && !answer.payload.contains("blocked")) continue;
       if (!probe.awaits_answer) ++totals["disconnected_users"];

@@ -1,14 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each seed draws a subset of the features, durability modes and faults, and all oracles always run. A run that omits
 // some features goes deeper into the others (Groce et al., "Swarm Testing", ISSTA 2012).
+//
+// One loop steps all clients, incidents and faults, so any of them may strike during any other. The faults come in
+// storms, and the calm between two storms lets an incident reach its next phase.
 #include <bitset>
 
 #include "base/testing/skip.hpp"
 #include "protocols/http/websocket.hpp"
+#include "tests/simulation/backup_incidents.hpp"
 #include "tests/simulation/blocked_users.hpp"
+#include "tests/simulation/crash_incidents.hpp"
 #include "tests/simulation/divergence_incidents.hpp"
 #include "tests/simulation/greedy_user.hpp"
 #include "tests/simulation/linked_groups.hpp"
+#include "tests/simulation/overlaps.hpp"
 #include "tests/simulation/token_client.hpp"
 #include "tests/simulation/upgrade_incidents.hpp"
 #include "tests/simulation/watcher.hpp"
@@ -51,6 +57,9 @@ enum Feature : std::size_t {
   compaction,
   upgrades,
   hosted_objects,
+  backups,
+  one_address,
+  confirmed_skips,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
@@ -58,7 +67,8 @@ constexpr const char* feature_names[feature_count] = {
     "snapshots",     "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
     "disk_faults",   "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
     "websockets",    "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user",
-    "blocked_users", "tight_budget", "raft_thread",     "compaction",       "upgrades",       "hosted_objects"};
+    "blocked_users", "tight_budget", "raft_thread",     "compaction",       "upgrades",       "hosted_objects",
+    "backups",       "one_address",  "confirmed_skips"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -135,7 +145,7 @@ class HostileClient {
 class Subscriber {
  public:
   Subscriber(LinkedGroups& linked, std::size_t group)
-      : linked_(linked), members_(linked.groups[group]), results_(linked.results[group]), connection_(members_) {}
+      : linked_(linked), members_(linked.groups[group]), told_(linked.results[group].told), connection_(members_) {}
 
   void step() {
     if (!connection_.is_open() && linked_.below(100) == 0) subscribe();
@@ -146,7 +156,7 @@ class Subscriber {
                                                   "a subscriber got the reply to another client's request");
       std::uint64_t digest = 0;
       std::memcpy(&digest, received.payload.data() + sizeof(wire::StreamItem), sizeof digest);
-      (received.header.request == name_id("outbox") ? results_.held : results_.acknowledged).insert(digest);
+      received.header.request == name_id("outbox") ? told_.note_held_event(digest) : told_.note_view(digest);
     }
   }
 
@@ -165,7 +175,7 @@ class Subscriber {
 
   LinkedGroups& linked_;
   SimulatedMembers& members_;
-  Results& results_;
+  ToldResults& told_;
   RawConnection connection_;
 };
 
@@ -185,66 +195,180 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   setup.has_few_resources = has[greedy_user];
   setup.has_tight_budget = has[tight_budget];
   setup.has_raft_thread = has[raft_thread];
+  // A change of leader closes the forwarded connections, which the oracle of the greedy user takes for an eviction.
+  setup.groups[0].has_one_address = has[one_address] && !has[greedy_user];
+  setup.groups[1].has_one_address = has[one_address] && !has[standalone];
   setup.has_many_shards = has[upgrades];
+  setup.keeps_journal = has[confirmed_skips];
   if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
   return setup;
 }
 
-/// The clients, faults and operator of one group.
+/// The number of steps in which incidents begin and faults strike.
+constexpr std::uint64_t eventful_steps = 20'000;
+
+/// The clients, incidents, faults and operator of one group.
 class Site {
  public:
-  Site(LinkedGroups& linked, std::size_t group, const Features& has)
+  /// Only the group that `has_incidents` is upgraded, diverges and has a backup.
+  Site(LinkedGroups& linked, std::size_t group, const Features& has, bool has_incidents, Totals& totals)
       : linked_(linked),
         group_(group),
         members_(linked.groups[group]),
         has_(has),
+        totals_(totals),
         hostile_(linked, group),
         subscriber_(linked, group),
         watcher_(linked, group, has[websockets]),
         injector_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {},
                   {has[kills], has[network_faults], has[disk_faults], has[clock_faults], has[volume_failures]}),
-        operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}) {
+        operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}),
+        divergences_(linked, group, totals, [this] { operator_.forget_copies(); }),
+        crashes_(linked, group, divergences_, totals, has[confirmed_skips]),
+        upgrades_(linked, group, totals) {
     members_.set_idling(has[sleeping] ? SimulatedMembers::Idling::sleep : SimulatedMembers::Idling::spin);
     if (has[signed_tokens]) token_client_.emplace(linked, group, has[websockets], !has[clock_faults]);
     if (has[blocked_users]) users_.emplace(members_, linked.below(UINT64_MAX));
+    if (has[backups] && has_incidents) backup_.emplace(linked, group, totals);
     if (is_standalone()) members_.oracle().disable_state_checks();  // The final replay compares its hashes.
+    if (has_incidents) plan_incidents();
   }
 
+  /// Steps the clients, the incidents in progress and the operator.
   void step() {
     if (has_[hostile_sessions]) hostile_.step();
     if (has_[streams]) subscriber_.step();
     if (has_[live_queries]) watcher_.step();
     if (token_client_) token_client_->step();
-    step_operator();
-  }
 
-  void step_operator() {
+    crashes_.step();
+    divergences_.step();
+    if (!divergences_.needs_calm()) divergences_.inject_restarts();
+    upgrades_.step(/*may_kill=*/!divergences_.needs_calm());
+    if (backup_) backup_->step();
+
     if (linked_.below(200) == 0) supervise();
     if (has_[compaction] && linked_.has_load && linked_.below(100) == 0) request_compaction();
     step_blocks();
   }
 
-  /// Asks any member to compact an office or the link.
-  void request_compaction() {
-    const auto member = static_cast<std::uint32_t>(linked_.below(members_.size()));
-    const ClusterHandler handler =
-        members_.is_up(member) ? members_.at(member).node().admin_handlers().cluster : nullptr;
-    if (!handler) return;
-    const std::string actor = linked_.below(2) == 0 ? fmt::format("office/{}", linked_.below(offices))
-                                                    : fmt::format("{}/{}", link_name(), group_names[1 - group_]);
-    handler("compact", {{"actor", actor}});
+  /// Begins the incidents that are due at this step, and may inject a fault.
+  void disturb(std::uint64_t step) {
+    for (const auto& [planned_step, begin] : plan_)
+      if (planned_step == step) begin();
+
+    if (step == next_change_) {
+      is_stormy_ = !is_stormy_;
+      next_change_ += is_stormy_ ? 2000 + linked_.below(6000) : 500 + linked_.below(3000);
+    }
+    if (!is_stormy_ || divergences_.needs_calm()) {
+      stop_faults();
+      std::ignore = finish_maintenance();
+    } else if (!has_[links] || step % 2 == group_) {
+      // Both groups need a leader for a call to cross, so each then gets half of the usual faults.
+      inject_faults();
+    }
   }
 
-  void step_blocks() {
-    if (!users_ || !linked_.has_load) return;
-    users_->step();
-    const Principal user = 1 + linked_.below(BlockedUsers::count);
-    if (linked_.below(500) == 0 && users_->is_confirmed(user)) users_->change(user, linked_.below(2) == 0);
+  void stop_faults() {
+    if (std::exchange(has_faults_, false) && !is_standalone()) injector_.stop();
+  }
+  /// Returns true once no task of the operator is left.
+  [[nodiscard]] bool finish_maintenance() { return is_standalone() || operator_.finish(); }
+
+  /// Returns the name of an incident that has not ended yet, or an empty string.
+  [[nodiscard]] std::string unfinished() {
+    if (!finish_maintenance()) return "a membership change or shutdown";
+    if (!divergences_.is_finished()) return "a divergence: " + divergences_.last_obstacle();
+    if (crashes_.is_active()) return "a halt";
+    return upgrades_.is_finished() ? "" : "an upgrade: " + upgrades_.last_error();
+  }
+
+  /// Returns what has been going on since the last call.
+  [[nodiscard]] Incidents take_incidents() {
+    Incidents active;
+    active[Incident::crash] = crashes_.is_active();
+    active[Incident::divergence] = divergences_.is_active();
+    active[Incident::upgrade] = upgrades_.is_active();
+    active[Incident::membership_change] = operator_.is_changing_members();
+    active[Incident::backup] = backup_ && backup_->is_active();
+    active[Incident::forwarding] = linked_.is_forwarding(group_);
+    active[Incident::network_fault] = injector_.lasting().network;
+    active[Incident::disk_fault] = injector_.lasting().disks;
+    active[Incident::clock_fault] = injector_.lasting().clocks;
+
+    const bool commands[] = {crashes_.take_command(), divergences_.take_command(), operator_.is_commanding(),
+                             std::exchange(has_commanded_, false)};
+    active[Incident::command] = std::ranges::count(commands, true) != 0;
+    active[Incident::kill] = std::exchange(kills_, injector_.stats().crashes) != injector_.stats().crashes;
+
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if (!members_.is_up(i)) continue;
+      const std::optional<consensus::Status> status = members_.status(i);
+      if (!status || status->recovering || status->installing) active.set(Incident::repair);
+    }
+    return active;
+  }
+
+  void on_credit(const regions::Credit& credit, const Context& cx) { crashes_.on_credit(credit, cx); }
+  void on_report(HistoryStep& step) {
+    crashes_.on_report(step);
+    divergences_.on_report(step);
+  }
+  void on_reading_digest(std::uint64_t& memory) { divergences_.flip_bit(memory); }
+
+  /// Call once the group is quiet.
+  void check() {
+    crashes_.check();
+    if (backup_) backup_->check();
+    if (token_client_) token_client_->check(totals_);
+    if (has_[live_queries]) watcher_.check_last_result();
+    check_blocks();
+
+    const Results& results = linked_.results[group_];
+    totals_["watched_results"] += watcher_.results;
+    totals_["replaced_learners"] += replaced_learners_;
+    totals_["limited"] += std::ssize(results.limited);
+    totals_["held_events"] += results.told.held_events();
+    totals_["rebuilt_digests"] += results.told.rebuilt_digests();
+    totals_["lost_batches"] += static_cast<std::int64_t>(members_.oracle().lost_entries());
+    if (has_[tight_budget])
+      totals_["spent_budgets"] += linked_.leader_metric(group_, "lockstep_poll_budgets_spent_total");
+    if (has_[compaction]) {
+      totals_["compacted_offices"] += compactions_of(Office::name);
+      if (has_[hosted_objects]) totals_["tallies_compacted"] += compactions_of(Office::name);
+      totals_["compacted_links"] += compactions_of(link_name());
+    }
+  }
+
+  [[nodiscard]] std::int64_t replaced_learners() const { return replaced_learners_; }
+
+ private:
+  using CrashKind = CrashIncidents::Kind;
+
+  /// The first incidents begin close together, so that they meet.
+  void plan_incidents() {
+    const std::uint64_t first = linked_.below(eventful_steps / 2);
+    const auto plan = [&](std::uint64_t spread, std::function<void()> begin) {
+      plan_.emplace_back(first + linked_.below(spread), std::move(begin));
+    };
+
+    if (has_[upgrades]) plan(4000, [this] { upgrades_.begin(); });
+    if (has_[nondeterminism]) {
+      plan(4000, [this] { divergences_.begin(/*is_witnessed=*/linked_.below(4) != 0); });
+      plan(eventful_steps / 2, [this] { divergences_.begin(/*is_witnessed=*/linked_.below(2) != 0); });
+    }
+    if (has_[crashing_handler]) {
+      plan(4000, [this] { crashes_.begin(CrashKind::call); });
+      plan(8000, [this] { crashes_.begin(linked_.below(2) == 0 ? CrashKind::request : CrashKind::some_hosts); });
+    }
+    if (has_[confirmed_skips]) plan(4000, [this] { crashes_.begin(CrashKind::some_hosts); });
   }
 
   void inject_faults() {
+    has_faults_ = true;
     if (has_[site_power_cuts] && linked_.below(2000) == 0) cut_power();
     if (!is_standalone()) {
       injector_.step();
@@ -256,40 +380,28 @@ class Site {
     }
   }
 
-  void stop_faults() {
-    has_faults_ = false;
-    injector_.stop();
-  }
-  void finish_maintenance() {
-    if (!linked_.run_until([&] { return operator_.finish(); }))
-      members_.oracle().report_violation(invariant::convergence, "a membership change or shutdown did not complete");
-  }
-
-  /// Crashes the running member, if it belongs to this group.
-  void on_poison(const Context& cx) {
-    if (!members_.running_member() || cx.now() <= fixed_until_) return;
-    crashed_at_ = std::max(crashed_at_, cx.now());
-    // The crash handler lets the journal store what the node has acknowledged.
-    if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
-    members_.crash_in_handler(Crash::process_crash);
+  /// Asks any member to compact an office or the link.
+  void request_compaction() {
+    const auto member = static_cast<std::uint32_t>(linked_.below(members_.size()));
+    const ClusterHandler handler =
+        members_.is_up(member) ? members_.at(member).node().admin_handlers().cluster : nullptr;
+    if (!handler) return;
+    const std::string actor = linked_.below(2) == 0 ? fmt::format("office/{}", linked_.below(offices))
+                                                    : fmt::format("{}/{}", link_name(), group_names[1 - group_]);
+    handler("compact", {{"actor", actor}});
+    has_commanded_ = true;
   }
 
-  void check_clients(Totals& totals) {
-    if (token_client_) token_client_->check(totals);
-    if (has_[live_queries]) watcher_.check_last_result();
-    totals["watched_results"] += watcher_.results;
-    totals["replaced_learners"] += replaced_learners_;
-    if (has_[tight_budget])
-      totals["spent_budgets"] += linked_.leader_metric(group_, "lockstep_poll_budgets_spent_total");
-    if (has_[compaction]) {
-      totals["compacted_offices"] += compactions_of(Office::name);
-      if (has_[hosted_objects]) totals["tallies_compacted"] += compactions_of(Office::name);
-      totals["compacted_links"] += compactions_of(link_name());
-    }
-    check_blocks(totals);
+  void step_blocks() {
+    if (!users_ || !linked_.has_load) return;
+    users_->step();
+    const Principal user = 1 + linked_.below(BlockedUsers::count);
+    if (linked_.below(500) != 0 || !users_->is_confirmed(user)) return;
+    users_->change(user, linked_.below(2) == 0);
+    has_commanded_ = true;
   }
 
-  void check_blocks(Totals& totals) {
+  void check_blocks() {
     if (!users_) return;
     if (linked_.may_have_undone(group_)) users_->repeat_changes();
     users_->forget_answers();
@@ -300,20 +412,8 @@ class Site {
     if (!linked_.run_until(have_all_answered, 5s))
       members_.oracle().report_violation(invariant::blocks_hold, "a member has not answered a user");
     if (!users_->failure().empty()) members_.oracle().report_violation(invariant::blocks_hold, users_->failure());
-    for (const auto& [name, count] : std::exchange(users_->totals, {})) totals[name] += count;
+    for (const auto& [name, count] : std::exchange(users_->totals, {})) totals_[name] += count;
   }
-
-  [[nodiscard]] std::int64_t replaced_learners() const { return replaced_learners_; }
-
-  void check_outages() {
-    constexpr std::size_t max_skips = 4;  // A jump of the clocks can end a ban early.
-    MemoryDisk disk = linked_.leader_disk(group_);
-    const std::size_t skips = must(read_skips(disk, "/node")).all.size();
-    if (skips > max_skips) members_.oracle().report_violation(invariant::few_outages, pluralize(skips, "skip"));
-  }
-
- private:
-  using Time = decltype(std::declval<Context>().now());
 
   [[nodiscard]] bool is_standalone() const { return members_.size() == 1; }
 
@@ -323,17 +423,12 @@ class Site {
   }
 
   void supervise() {
-    bool is_halted = false;
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
       if (members_.has_outlived_loss(i)) erase_directory(i);
-      if (!members_.is_up(i) && !members_.is_retired(i) && (!has_faults_ || is_standalone() || linked_.below(8) == 0))
-        members_.start(i);
-      is_halted |= has_halted(i);
+      if (members_.has_missed_upgrade(i)) members_.kill(i, Crash::process_crash);
+      if (members_.is_up(i) || members_.is_retired(i) || members_.is_rejected(i)) continue;
+      if (!has_faults_ || is_standalone() || linked_.below(8) == 0) members_.start(i);
     }
-    if (!is_halted) working_at_ = linked_.now();
-    if (linked_.now() - working_at_ > 1s) deploy_fix();
-    if (is_standalone() && members_.is_up(0))
-      linked_.may_have_lost[group_] |= must(load_hard_state(members_.at(0).disk(), "/node")).resumed_after_index != 0;
   }
 
   void erase_directory(std::uint32_t member) {
@@ -341,21 +436,6 @@ class Site {
     if (members_.is_up(member)) members_.kill(member, Crash::process_crash);
     members_.replace_disk(member, MemoryDisk(member));
     ++replaced_learners_;
-  }
-
-  [[nodiscard]] bool has_halted(std::uint32_t member) {
-    return members_.is_up(member) && members_.at(member).node().health().why_failing(ready_check).contains("halted");
-  }
-
-  /// A halt lasts if a member cannot prove that it has released nothing. The fix covers only the calls so far.
-  void deploy_fix() {
-    members_.trace("the operator deploys a fix");
-    fixed_until_ = crashed_at_;
-    working_at_ = linked_.now();
-    for (std::uint32_t i = 0; i != members_.size(); ++i) {
-      members_.raise_handler_timeout(i);
-      if (has_halted(i) && !members_.may_fail(i)) members_.kill(i, Crash::process_crash);
-    }
   }
 
   /// Does nothing while a member recovers, because its own loss and that of all others could need an operator.
@@ -371,81 +451,110 @@ class Site {
   std::size_t group_;
   SimulatedMembers& members_;
   Features has_;
+  Totals& totals_;
+
   HostileClient hostile_;
   Subscriber subscriber_;
   Watcher watcher_;
   std::optional<TokenClient> token_client_;
   std::optional<BlockedUsers> users_;
+
   FaultInjector injector_;
   SimulatedOperator operator_;
-  bool has_faults_ = true;
+  DivergenceIncidents divergences_;
+  CrashIncidents crashes_;
+  UpgradeIncidents upgrades_;
+  std::optional<BackupIncidents> backup_;
+
+  std::vector<std::pair<std::uint64_t, std::function<void()>>> plan_;  // Each incident, with its first step.
+  std::uint64_t next_change_ = 0;                                      // The step at which a storm begins or ends.
+  bool is_stormy_ = false;
+  bool has_faults_ = false;
+  bool has_commanded_ = false;
+  std::uint64_t kills_ = 0;
   std::int64_t replaced_learners_ = 0;
-  client::Instant working_at_;
-  Time crashed_at_;
-  Time fixed_until_;
 };
 
-/// Adds the run's work to `totals`. Returns the first violation, or an empty string.
-std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
+/// What the seeds of a run have covered.
+struct Coverage {
+  Totals totals;
+  Overlaps overlaps;
+};
+
+/// Waits for the end of all incidents. They go on meeting each other, but no more faults strike.
+void finish_incidents(LinkedGroups& linked, std::span<Site> sites) {
+  std::ranges::for_each(sites, &Site::stop_faults);
+  linked.align_clocks();
+  if (!linked.relays.empty()) linked.start_relay(0);
+
+  const auto is_finished = [](Site& site) { return site.unfinished().empty(); };
+  const auto have_finished = [&] { return linked.below(50) == 0 && std::ranges::all_of(sites, is_finished); };
+  linked.run_until(have_finished, 3s);
+  linked.has_load = false;
+  if (linked.run_until(have_finished, 30s)) return;
+
+  for (std::size_t group = 0; group != sites.size(); ++group)
+    if (const std::string incident = sites[group].unfinished(); !incident.empty())
+      linked.groups[group].oracle().report_violation(invariant::convergence, "no end of " + incident);
+}
+
+/// Returns the first violation, or an empty string.
+std::string run_seed(std::uint64_t seed, const Features& has, Coverage& coverage) {
   constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
-  constexpr std::uint64_t steps = 8000;
+  Totals& totals = coverage.totals;
   tally_coverage.clear();
-  const Setup setup = setup_of(has, seed);
-  LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup);
-  Site sites[] = {{linked, 0, has}, {linked, 1, has}};
+
+  LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup_of(has, seed));
+  const std::size_t eventful_group = linked.below(2);
+  Site sites[] = {{linked, 0, has, eventful_group == 0, totals}, {linked, 1, has, eventful_group == 1, totals}};
   linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
   std::optional<GreedyUser> greedy;
   if (has[greedy_user]) greedy.emplace(linked, totals);
+
   linked.before_step = [&] {
     std::ranges::for_each(sites, &Site::step);
     if (greedy) greedy->step();
+    coverage.overlaps.note_step(sites[eventful_group].take_incidents());
   };
-  before_credit = [&](const regions::Credit& credit, const Context& cx) {
-    if (credit.cents() != poison_cents) return;
-    for (Site& site : sites) site.on_poison(cx);
-  };
+  before_credit = std::bind_front(&Site::on_credit, &sites[eventful_group]);
+  before_report = std::bind_front(&Site::on_report, &sites[eventful_group]);
+  before_reading_digest = std::bind_front(&Site::on_reading_digest, &sites[eventful_group]);
   if (greedy) greedy->take_everything();
-  const std::uint64_t poison_step = has[crashing_handler] ? linked.below(steps) : steps;
-  for (std::uint64_t step = 0; step != steps && linked.violation().empty(); ++step) {
-    // Both groups need a leader for a call to cross, so each then gets half of the usual faults.
-    sites[step % 2].inject_faults();
-    if (!has[links]) sites[1 - step % 2].inject_faults();
+
+  for (std::uint64_t step = 0; step != eventful_steps && linked.violation().empty(); ++step) {
+    for (Site& site : sites) site.disturb(step);
     if (has[links] && linked.below(300) == 0) inject_relay_fault(linked);
-    if (step == poison_step) linked.send_transfer(linked.below(2), "poison");
     linked.step();
   }
   totals["tallies_loaded_after_faults"] += tally_coverage["tallies_loaded"];
-  linked.has_load = false;
-  std::ranges::for_each(sites, &Site::stop_faults);
-  linked.align_clocks();
-  std::ranges::for_each(sites, &Site::finish_maintenance);
-  if (has[links]) linked.start_relay(0);
+  finish_incidents(linked, sites);
+
   const std::int64_t early_saves = totals["early_saves"];
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
-  if (!has[compaction]) CHECK(totals["early_saves"] == early_saves);
-  if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
-  for (std::size_t group = 0; group != 2; ++group) {
-    sites[group].check_clients(totals);
-    totals["limited"] += std::ssize(linked.results[group].limited);
-    totals["held_events"] += std::ssize(linked.results[group].held);
-    totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
-  }
+  if (!has[compaction] && !has[nondeterminism] && !has[upgrades]) CHECK(totals["early_saves"] == early_saves);
+  for (Site& site : sites)
+    if (linked.violation().empty()) site.check();
   if (greedy && linked.violation().empty()) greedy->check(!has[clock_faults]);
-  greedy.reset();
-  // This comes late, because it turns off the oracle that compares the members' hashes.
-  if (has[nondeterminism] && linked.violation().empty()) {
-    const FaultKinds faults{has[kills], has[network_faults], false, false, has[volume_failures]};
-    const std::size_t group = linked.below(2);
-    linked.before_step = [&] { sites[group].step_blocks(); };
-    DivergenceIncidents(linked, group, faults, totals).run();
-    sites[group].check_blocks(totals);
-  }
-  if (has[upgrades] && linked.violation().empty()) {
-    linked.before_step = [&] { std::ranges::for_each(sites, &Site::step_operator); };
-    UpgradeIncidents(linked, linked.below(2), totals).run();
-  }
+
+  totals["forwarded_replies"] += linked.forwarded_replies;
   for (const auto& [event, count] : tally_coverage) totals[event] += count;
+  coverage.overlaps.end_seed();
   return linked.violation();
+}
+
+/// Draws the features of a seed. Confirmed skips have known faults, and so their own test cases.
+Features features_of(std::uint64_t seed) {
+  Features has(xxh3_64_of(seed, 0));
+  if (!http::WebSockets::is_available()) has.reset(websockets);
+  if (!require_signed_tokens()) has.reset(signed_tokens);
+  return has.reset(confirmed_skips);
+}
+
+std::string names_of(const Features& has) {
+  std::string names;
+  for (std::size_t i = 0; i != feature_count; ++i)
+    if (has[i]) names += fmt::format(" {}", feature_names[i]);
+  return names;
 }
 
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
@@ -455,25 +564,20 @@ TEST_CASE("the guarantees hold when features meet") {
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 40);
   if (!http::WebSockets::is_available()) report_skip("lockstep was built without wslay, so no seed uses WebSocket");
   if (!require_signed_tokens()) report_skip("lockstep was built without libjose, so no seed uses signed tokens");
-  Totals totals;
-  std::vector<std::uint64_t> meetings(feature_count * feature_count);
+
+  Coverage coverage;
   for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
-    Features has(xxh3_64_of(seed, 0));
-    std::string names;
-    for (std::size_t i = 0; i != feature_count; ++i) {
-      if (!has[i]) continue;
-      names += fmt::format(" {}", feature_names[i]);
-      for (std::size_t j = 0; j != feature_count; ++j) meetings[i * feature_count + j] += has[j] ? 1U : 0U;
-    }
-    if (!http::WebSockets::is_available()) has.reset(websockets);
-    if (!require_signed_tokens()) has.reset(signed_tokens);
-    INFO("LOCKSTEP_SEED=", seed, " with", names);
-    const std::string violation = run_seed(seed, has, totals);
+    const Features has = features_of(seed);
+    INFO("LOCKSTEP_SEED=", seed, " with", names_of(has));
+    const std::string violation = run_seed(seed, has, coverage);
     CHECK_MESSAGE(violation.empty(), violation);
   }
-  MESSAGE(seeds, " seeds: ", text_of(totals), "; each pair of features met in at least ", std::ranges::min(meetings));
+
+  Totals& totals = coverage.totals;
+  const Overlaps::Pair rarest = coverage.overlaps.rarest();
+  MESSAGE(seeds, " seeds: ", text_of(totals), "; the rarest overlap is that of ", rarest.names, ", in ", rarest.seeds);
   if (seeds < 40) return;
-  CHECK(std::ranges::min(meetings) >= seeds / 20);
+  CHECK(rarest.seeds >= seeds / 100);
   CHECK(totals["answers"] > 100 * seeds);
   for (const char* count : {"full_links",
                             "skips",
@@ -484,6 +588,11 @@ TEST_CASE("the guarantees hold when features meet") {
                             "lazily_loaded_actors",
                             "lossless_resumptions",
                             "breaks",
+                            "witnessed_divergences",
+                            "unwitnessed_divergences",
+                            "requested_skips",
+                            "replayed_backups",
+                            "forwarded_replies",
                             "disputes",
                             "bits_flipped_on_leaders",
                             "bits_flipped_on_followers",
@@ -523,6 +632,20 @@ TEST_CASE("the guarantees hold when features meet") {
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 
+/// Returns true if a seed with confirmed skips violates `expected`.
+bool finds_after_confirmed_skip(std::string_view expected, std::uint64_t seed) {
+  Coverage coverage;
+  return run_seed(seed, Features().set(confirmed_skips).set(kills).set(network_faults), coverage).contains(expected);
+}
+
+TEST_CASE("known fault: a confirmed skip that the cluster has opposed stays on some members") {
+  require_scenario(211, std::bind_front(finds_after_confirmed_skip, invariant::journal_replays));
+}
+
+TEST_CASE("known fault: a confirmed skip changes later results without a break") {
+  require_scenario(201, std::bind_front(finds_after_confirmed_skip, invariant::results_are_final));
+}
+
 TEST_CASE("a standalone node catches up with a clock jump") {
   constexpr std::chrono::nanoseconds jump = 10min;
   LinkedGroups linked(1, 0ms, 1, {.groups = {GroupSetup(), GroupSetup{.size = 0}}});
@@ -544,8 +667,8 @@ TEST_CASE("a learner that outlives a loss is replaced") {
   const Features has = Features().set(late_syncs);
   LinkedGroups linked(1, 0ms, 0, setup_of(has, 1));
   SimulatedMembers& members = linked.groups[0];
-  Site site(linked, 0, has);
-  site.stop_faults();
+  Totals totals;
+  Site site(linked, 0, has, /*has_incidents=*/false, totals);
   linked.before_step = [&] { site.step(); };
   REQUIRE(linked.run_until([&] { return linked.replies[0] > 50; }));
 
@@ -573,12 +696,11 @@ TEST_CASE("a learner that outlives a loss is replaced") {
 }
 
 TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
-  if (!http::WebSockets::is_available() || !require_signed_tokens())
-    return report_skip("lockstep was built without wslay or libjose, which this seed uses");
-  constexpr std::uint64_t seed = 4;
-  Totals totals;
-  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
-  CHECK(totals["rebuilt_digests"] != 0);
+  require_scenario(1, [](std::uint64_t seed) {
+    Coverage coverage;
+    CHECK(run_seed(seed, Features().set(nondeterminism).set(hosted_objects).set(kills), coverage) == "");
+    return coverage.totals["rebuilt_digests"] != 0;
+  });
 }
 
 TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {

@@ -80,7 +80,7 @@ class ModestUser {
   void take(const ClientResult<Reply>& result, bool has_faults) {
     if (result) {
       ++replies;
-      linked_.results[0].acknowledged.insert(result->as<regions::Credited>()->balance());
+      linked_.results[0].told.note_reply(result->as<regions::Credited>()->balance());
       return;
     }
     const ClientError& error = result.error();

@@ -31,6 +31,7 @@
 #include "tests/simulation/blocked_users.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/hosted_tally.hpp"
+#include "tests/simulation/told_results.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
 namespace lockstep::linked_groups {
@@ -43,6 +44,7 @@ constexpr Principal relay_principal = 9;
 constexpr const char* relay_token = "the relay's token";
 constexpr const char* greedy_token = "the token of a greedy service";
 constexpr const char* modest_token = "the token of a modest service";
+constexpr const char* careless_token = "the token of a careless service";
 constexpr const char* group_names[] = {"us", "eu"};
 constexpr std::uint64_t offices = 3;
 
@@ -62,24 +64,17 @@ inline const std::vector<std::uint64_t>& kiosks() {
 
 /// If set, an office calls this with each Credit.
 inline std::function<void(const regions::Credit&, const Context&)> before_credit;
-/// One step of an office's history.
-struct HistoryStep {
-  std::uint64_t seq = 0;
-  std::uint64_t office = 0;
-  std::uint64_t length = 0;  ///< Of the history before this step.
-  std::uint64_t previous = 0;
-  std::uint64_t digest = 0;
-};
 /// If set, an office calls this before it reports a digest. Changing that digest makes the office nondeterministic.
 inline std::function<void(HistoryStep&)> before_report;
 /// If set, an office calls this with the memory from which it will read its last digest.
 inline std::function<void(std::uint64_t& memory)> before_reading_digest;
 
-/// Completes a step that follows the digest `previous`, and returns its digest. `step.digest` is the request's ID.
+/// Completes a step that follows the digest `previous`, and returns its digest.
 inline std::uint64_t extend_history(std::uint64_t previous, HistoryStep step) {
   step.previous = previous;
-  step.digest = xxh3_64_of(previous, step.digest);
+  step.digest = xxh3_64_of(previous, step.request);
   if (before_report) before_report(step);
+  computed_steps[step.digest] = step;
   return step.digest;
 }
 
@@ -202,7 +197,7 @@ struct OfficeWith {
   void report(const regions::Transfer& m, Context& cx) {
     if (before_reading_digest && !digests.empty())
       before_reading_digest(const_cast<std::uint64_t&>(tally.is_used ? history->last : digests.view().back()));
-    const HistoryStep step{cx.seq(), cx.self().key, digests.size(), digests.empty() ? 0 : digests.back(), m.to()};
+    const HistoryStep step{cx.seq(), cx.self().key, digests.size(), m.to(), digests.empty() ? 0 : digests.back()};
     const std::uint64_t digest = tally.is_used ? history.apply(cx, step) : extend_history(step.previous, step);
     digests.push_back(digest);
     cx.publish<regions::Credited>(feed, digest);
@@ -299,6 +294,7 @@ class GroupClient final : public RelayClient {
   bool take_change(const Address&) override { return random_() % 100 < change_percent; }
   [[nodiscard]] std::size_t in_flight() const { return deadlines_.size(); }
   [[nodiscard]] const client::Session& session() const { return session_; }
+  [[nodiscard]] std::uint32_t member() const { return member_; }
   [[nodiscard]] std::optional<ClientError> take_rejection() { return session_.take_rejection(); }
   void set_token(const std::string& token) {
     token_ = token;
@@ -415,6 +411,7 @@ struct GroupSetup {
   std::uint32_t size = 3;  ///< 0 for a standalone node.
   Durability durability = Durability::fsync;
   std::uint64_t snapshot_every_bytes = 0;
+  bool has_one_address = false;  ///< Followers forward their clients to the leader.
 };
 
 struct Setup {
@@ -427,15 +424,15 @@ struct Setup {
   bool has_tight_budget = false;   ///< A poll serves only a few connections, so that they take turns.
   bool has_raft_thread = false;    ///< Each member runs Raft on a thread without clients.
   bool has_many_shards = false;
+  bool keeps_journal = false;                    ///< No snapshot lets a node prune it.
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
-/// The digests that the clients of one group have seen.
+/// What the clients of one group have seen.
 struct Results {
-  std::set<std::uint64_t> acknowledged;  ///< Only a loss that the durability permits may undo them.
-  std::set<std::uint64_t> held;          ///< Nothing may undo them.
-  bool has_gone_back = false;            ///< A live query has, which only such a loss may cause.
-  std::set<std::uint64_t> limited;       ///< The Transfer::to of the requests that were rejected for their rate.
+  ToldResults told;
+  bool has_gone_back = false;       ///< A live query has, which only a reported loss may cause.
+  std::set<std::uint64_t> limited;  ///< The Transfer::to of the requests that were rejected for their rate.
 };
 
 class LinkedGroups {
@@ -443,8 +440,9 @@ class LinkedGroups {
   /// The clock of `eu` is `skew` ahead of that of `us`.
   LinkedGroups(std::uint64_t seed, std::chrono::nanoseconds skew, std::size_t relay_count = 1, Setup setup = Setup())
       : relays(relay_count), setup_(std::move(setup)), random_(seed), skew_(skew) {
-    const std::string credentials = fmt::format("{} {}\n10 {}\n11 {}\n", relay_principal, token_id(relay_token),
-                                                token_id(greedy_token), token_id(modest_token));
+    const std::string credentials =
+        fmt::format("{} {}\n10 {}\n11 {}\n12 {}\n", relay_principal, token_id(relay_token), token_id(greedy_token),
+                    token_id(modest_token), token_id(careless_token));
     REQUIRE(write_text_file(scratch_ + "/credentials", credentials + BlockedUsers::credentials(), 0600));
     ClientAccess::Options access{.credentials = scratch_ + "/credentials", .allows_anonymous = true};
     if (setup_.has_signed_tokens) {
@@ -465,6 +463,7 @@ class LinkedGroups {
         if (group == 0) config.rate_limit_exempt = std::to_string(relay_principal);
         config.genesis.max_rounds = max_rounds;
         set_resources(group, config);
+        if (setup_.groups[group].has_one_address) forward_clients(group, config);
         if (restored_ids_[group].empty()) return;
         config.cluster_name = restored_ids_[group];
         config.cluster_bootstrap = false;
@@ -479,6 +478,9 @@ class LinkedGroups {
   }
   ~LinkedGroups() {
     before_credit = nullptr;
+    before_report = nullptr;
+    before_reading_digest = nullptr;
+    computed_steps.clear();
     std::filesystem::remove_all(scratch_);
   }
 
@@ -499,9 +501,11 @@ class LinkedGroups {
     for (std::size_t group = 0; group != 2; ++group) {
       for (std::uint32_t i = 0; i != groups[group].size(); ++i)
         if (groups[group].wants_reopening(i)) groups[group].reopen(i);
-      if (has_load && customers_[group].in_flight() < 30 && below(8) == 0) send_transfer(group);
+      note_losses(group);
+      if (has_load && !is_load_paused && customers_[group].in_flight() < 30 && below(8) == 0) send_transfer(group);
       // A new leader has a whole burst for the retries. Only the same one limits the retry of a request that has run.
       if (has_load && setup_.rate_limit != 0 && below(100) == 0) customers_[group].reset_connection();
+      if (has_load && setup_.groups[group].has_one_address && below(1000) == 0) customers_[group].reset_connection();
       customers_[group].step();
       while (const auto done = customers_[group].next_completion()) {
         const auto transfer = transfers_[group].extract(done->request);
@@ -510,8 +514,11 @@ class LinkedGroups {
           results[group].limited.insert(transfer.mapped());
         if (!done->result) continue;
         ++replies[group];
-        results[group].acknowledged.insert(done->result->as<regions::Credited>()->balance());
+        if (is_forwarding(group)) ++forwarded_replies;
+        results[group].told.note_reply(done->result->as<regions::Credited>()->balance());
       }
+      results[group].told.check_replies();
+      report_changed_result(group);
     }
     for (const auto& process : relays) {
       if (process == nullptr || now() < process->paused_until) continue;
@@ -595,6 +602,7 @@ class LinkedGroups {
     groups[group].oracle() = ClusterOracle();
     restored_ids_[group] = id.hex();
     may_have_lost[group] = true;
+    results[group].told.note_reported_loss();
     start_group(group);
   }
   [[nodiscard]] const Setup& setup() const { return setup_; }
@@ -615,20 +623,38 @@ class LinkedGroups {
     return may_have_lost[group] || groups[group].oracle().loss_reports() != 0;
   }
 
+  [[nodiscard]] bool has_halted(std::size_t group, std::uint32_t member) {
+    SimulatedMembers& members = groups[group];
+    return members.is_up(member) && members.at(member).node().health().why_failing(ready_check).contains("halted");
+  }
+  /// Returns true if a follower is passing on the requests of the customers.
+  [[nodiscard]] bool is_forwarding(std::size_t group) {
+    const GroupClient& client = customers_[group];
+    return setup_.groups[group].has_one_address && client.session().is_established() &&
+           groups[group].leader() != client.member();
+  }
+
+  void check_histories(std::size_t group, const Histories& histories) {
+    results[group].told.check_histories(histories);
+    report_changed_result(group);
+  }
+
   /// Replays one group alone, compares its hashes, and adds its offices to `totals`.
-  /// Returns the digests of their histories. Counts those of the `limited` transfers that have run.
-  std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals,
-                                     const std::set<std::uint64_t>& limited = {}) const {
-    std::set<std::uint64_t> digests;
+  /// Returns their histories. Counts those of the `limited` transfers that have run.
+  Histories add_totals(MemoryDisk disk, Totals& totals, const std::set<std::uint64_t>& limited = {}) {
+    Histories histories;
     const bool is_upgraded = next_release != nullptr && newest_genesis(disk, "/node").value().release != 1;
     const Application& current = is_upgraded ? *next_release : application();
     const auto directory =
         must(is_upgraded ? DataDirectory::open(disk, "/node", current) : DataDirectory::open(disk, "/node"));
-    const auto replayer = must(Replayer::open(
-        directory, current,
-        directory.first().batch == 0 && !before_report && next_release == nullptr ? 0 : directory.last().batch,
-        {.stop_at_mismatch = true, .loads_all_actors = true}));
-    REQUIRE(replayer->run_through(UINT64_MAX));
+    // Only the newest snapshot is sure to follow a nondeterministic request.
+    const std::uint64_t first = has_nondeterminism[0] || has_nondeterminism[1] ? directory.last().batch : 0;
+    const auto replayer =
+        must(Replayer::open(directory, current, first, {.stop_at_mismatch = true, .loads_all_actors = true}));
+    if (const auto replayed = replayer->run_through(UINT64_MAX); !replayed) {
+      violate(invariant::journal_replays, replayed.error().message);
+      return {};
+    }
     if (!directory.snapshots().empty()) {
       // This replay loads each actor from the snapshot when it first needs it.
       const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
@@ -657,9 +683,9 @@ class LinkedGroups {
       for (const StateEntry& transfer : state["transfers"].entries())
         totals["limited_but_run"] += limited.contains(transfer.key->as<std::uint64_t>()) ? 1 : 0;
       for (std::size_t i = 0; i != state["digests"].size(); ++i)
-        digests.insert(state[fmt::format("digests[{}]", i)].as<std::uint64_t>());
+        histories[key].push_back(state[fmt::format("digests[{}]", i)].as<std::uint64_t>());
     }
-    return digests;
+    return histories;
   }
 
   /// Sends one frame, and steps until it has its result.
@@ -695,9 +721,12 @@ class LinkedGroups {
   std::deque<SimulatedMembers> groups;
   std::vector<std::unique_ptr<RelayProcess>> relays;  ///< Null while a relay is down.
   bool has_load = true;
-  bool has_diverged = false;  ///< A relay has reported that.
+  bool is_load_paused = false;  ///< Only for the customers.
+  bool has_diverged = false;    ///< A relay has reported that.
   std::uint64_t replies[2] = {};
+  std::int64_t forwarded_replies = 0;
   Results results[2];
+  bool has_nondeterminism[2] = {};
   bool may_have_lost[2] = {};  ///< The group has reported a possible loss of acknowledged writes, or was restored.
   const Application* next_release = nullptr;  ///< Set once a group has been upgraded to it.
   bool checks_totals = true;
@@ -718,12 +747,40 @@ class LinkedGroups {
       config.genesis.max_sessions = 128;
       config.genesis.reply_bytes = 1U << 20U;
     }
+    if (setup_.keeps_journal) config.journal_kept_bytes = 1U << 30U;
     if (setup_.has_many_shards) config.genesis.shards = many_shards;
     if (setup_.has_tight_budget) config.poll_budget_bytes = 1;
     if (setup_.has_raft_thread) {
       config.perimeters = std::max(config.perimeters, 2U);
       config.has_clients_on_all_threads = false;
     }
+  }
+
+  void forward_clients(std::size_t group, NodeConfig& config) {
+    config.forward = true;
+    config.listen = fmt::format("10.0.0.{}:7070", config.cluster_node);
+    config.allow_anonymous = true;
+    config.perimeters = 1;  // Only the first thread's network reaches the other members.
+    config.has_clients_on_all_threads = true;
+    groups[group].fabric().add_native_port(static_cast<std::uint32_t>(config.cluster_node - 1), config.listen);
+  }
+
+  /// A standalone node reports a loss in its hard state.
+  void note_losses(std::size_t group) {
+    SimulatedMembers& members = groups[group];
+    const bool is_standalone = setup_.groups[group].size == 0;
+    if (is_standalone && !members.is_up(0)) return;
+    const std::uint64_t occasions = is_standalone ? members.starts(0) : members.oracle().loss_reports();
+    if (std::exchange(loss_occasions_[group], occasions) >= occasions) return;
+    if (is_standalone && must(load_hard_state(members.at(0).disk(), "/node")).resumed_after_index == 0) return;
+
+    may_have_lost[group] = true;
+    results[group].told.note_reported_loss();
+  }
+
+  void report_changed_result(std::size_t group) {
+    if (const std::string& text = results[group].told.violation(); !text.empty())
+      groups[group].oracle().report_violation(invariant::results_are_final, text);
   }
 
   void violate(std::string_view invariant, std::string text) {
@@ -765,18 +822,13 @@ class LinkedGroups {
   Totals check_totals() {
     Totals totals;
     for (std::size_t group = 0; group != 2; ++group) {
-      const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
+      check_histories(group, add_totals(leader_disk(group), totals, results[group].limited));
       ClusterOracle& oracle = groups[group].oracle();
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
       if (totals["wrong_upgrades"] != 0) oracle.report_violation(invariant::upgraded_runs_once, text_of(totals));
       if (totals["wrong_tallies"] != 0) oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
       if (results[group].has_gone_back && !may_have_undone(group))
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
-      if (!std::ranges::includes(history, results[group].held))
-        oracle.report_violation(invariant::results_are_final, "an event of a held stream was undone");
-      if (!may_have_undone(group) && !std::ranges::includes(history, results[group].acknowledged))
-        oracle.report_violation(invariant::results_are_final,
-                                "a reply or an event was undone, and no node has reported a loss");
     }
     const bool is_valid = totals["cents"] == 0 && totals["open_calls"] == 0 &&
                           totals["credited"] == totals["answers"] &&
@@ -790,6 +842,7 @@ class LinkedGroups {
   std::mt19937_64 random_;
   std::chrono::nanoseconds skew_;
   std::string restored_ids_[2];  // The cluster ID of each group that has been restored.
+  std::uint64_t loss_occasions_[2] = {};
   std::deque<GroupClient> customers_;
   std::map<std::uint64_t, std::uint64_t> transfers_[2];  // The Transfer::to of each customer's open requests.
   MessageBuilder builder_{1024};

@@ -4,6 +4,7 @@
 /// Moves bytes between a client::Session and one FakeNetwork connection.
 
 #include <cstdint>
+#include <cstring>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -35,6 +36,20 @@ class SimulatedSocket {
     if (is_open()) send("");
     return bytes;
   }
+  /// Returns only complete frames of the native protocol. A follower that forwards a connection may split a frame.
+  [[nodiscard]] std::string read_frames() {
+    input_ += read();
+    std::size_t complete_bytes = 0;
+    for (wire::FrameHeader header; input_.size() >= complete_bytes + sizeof header;) {
+      std::memcpy(&header, input_.data() + complete_bytes, sizeof header);
+      if (input_.size() < complete_bytes + sizeof header + header.length) break;
+      complete_bytes += sizeof header + header.length;
+    }
+
+    std::string frames = input_.substr(0, complete_bytes);
+    input_.erase(0, complete_bytes);
+    return frames;
+  }
   void close() { network_->client_closes(id_); }
   [[nodiscard]] bool is_open() const { return network_->is_open(id_); }
 
@@ -42,6 +57,7 @@ class SimulatedSocket {
   FakeNetwork* network_ = nullptr;
   io::ConnectionId id_{};
   std::optional<WebSocketClient> websocket_;
+  std::string input_;  // The start of a frame.
 };
 
 inline void write_all(client::Session& session, SimulatedSocket& socket, client::Instant now) {

@@ -61,7 +61,7 @@ class TokenClient {
         violate("a request failed: " + done.result.error().message);
       return;
     }
-    linked_.results[group_].acknowledged.insert(done.result->as<regions::Credited>()->balance());
+    linked_.results[group_].told.note_reply(done.result->as<regions::Credited>()->balance());
     if (has_true_clocks_ && sent_at_ns >= expiry_ns_) violate("a request was served after its token had expired");
     const std::uint64_t session = client_.session().id();
     if (session == 0) return;  // The session has ended since the reply.

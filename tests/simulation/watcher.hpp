@@ -22,7 +22,7 @@ class RawConnection {
   [[nodiscard]] bool was_dropped() {
     if (!is_same_process() || socket_.is_open()) return false;
     start_ = 0;
-    return std::ranges::none_of(frames_of(socket_.read()), is_error_or_goodbye);
+    return std::ranges::none_of(frames_of(socket_.read_frames()), is_error_or_goodbye);
   }
   void close() {
     if (is_open()) socket_.close();
@@ -39,7 +39,7 @@ class RawConnection {
     if (is_open()) socket_.send(bytes);
   }
   [[nodiscard]] std::vector<ReadFrame> read() {
-    const std::string input = is_open() ? socket_.read() : "";
+    const std::string input = is_open() ? socket_.read_frames() : "";
     return input.empty() ? std::vector<ReadFrame>() : frames_of(input);
   }
 
@@ -132,7 +132,7 @@ class Watcher {
     if (has_result_ && result.length <= latest_->length) violate("a connection repeated a result, or went back");
     Results& seen = linked_.results[group_];
     seen.has_gone_back |= latest_ && result.length < latest_->length;
-    if (result.length != 0) seen.acknowledged.insert(result.digest);
+    if (result.length != 0) seen.told.note_view(result.digest);
     latest_ = result;
     has_result_ = true;
     ++results;

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <ranges>
 #include <vector>
 
 #include "consensus/testing/forwarding_engine.hpp"
@@ -114,12 +115,26 @@ void ClusterOracle::resumed(consensus::NodeId node, consensus::Index index) {
     if (entry.kind == consensus::EntryKind::batch) last_stamp_ns_ = entry.descriptor.last_stamp_ns;
 }
 
+void ClusterOracle::doubt_hashes_after(consensus::Index index) {
+  if (!has_doubts()) doubted_.emplace_back(index, UINT64_MAX);
+  doubted_.back().first = std::min(doubted_.back().first, index);
+}
+
+consensus::Index ClusterOracle::hashed_index_before(std::uint64_t seq) const {
+  for (const auto& [index, entry] : std::views::reverse(roots_))
+    if (entry.last_seq < seq) return index;
+  return 0;
+}
+
 void ClusterOracle::fenced(consensus::NodeId node) {
-  if (compares_roots_) report_violation(invariant::equal_states, fmt::format("node {} is fenced", node));
+  if (compares_roots_ && !has_doubts())
+    report_violation(invariant::equal_states, fmt::format("node {} is fenced", node));
 }
 
 void ClusterOracle::recorded(consensus::NodeId node, const HashEntry& entry) {
-  if (!compares_roots_) return;
+  const auto covers = [&](const auto& range) { return range.first < entry.index && entry.index <= range.second; };
+  if (!compares_roots_ || std::ranges::any_of(doubted_, covers)) return;
+
   const auto [first, is_new] = roots_.try_emplace(entry.index, entry);
   const HashEntry& known = first->second;
   roots_compared_ += is_new ? 0 : 1;

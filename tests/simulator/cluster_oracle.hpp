@@ -10,6 +10,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "consensus/engine.hpp"
 #include "journal/format/hash_log.hpp"
@@ -29,6 +30,7 @@ inline constexpr std::string_view members_stay_up = "no member fails unexpectedl
 inline constexpr std::string_view exactly_once = "each request executes exactly once";
 inline constexpr std::string_view linearizable = "registers are linearizable";
 inline constexpr std::string_view results_are_final = "every result that a client saw is in the final history";
+inline constexpr std::string_view journal_replays = "the journal replays to the recorded hashes";
 inline constexpr std::string_view true_loss_reports = "a loss is reported only after a majority has lost power";
 inline constexpr std::string_view convergence = "the cluster converges after faults stop";
 inline constexpr std::string_view backup_completes = "the backup reaches the cluster's end after faults stop";
@@ -77,6 +79,12 @@ class ClusterOracle {
   [[nodiscard]] std::uint64_t lost_entries() const { return lost_entries_; }
   /// Stops comparing state hashes, for tests in which the cluster itself must detect that a member's state differs.
   void disable_state_checks() { compares_roots_ = false; }
+  /// Allows fenced members, and other hashes after batch `index`, until trust_hashes_after() is called.
+  void doubt_hashes_after(consensus::Index index);
+  void trust_hashes_after(consensus::Index index) { doubted_.back().second = index; }
+  [[nodiscard]] bool has_doubts() const { return !doubted_.empty() && doubted_.back().second == UINT64_MAX; }
+  /// Returns the newest hashed batch that ends before `seq`, or 0.
+  [[nodiscard]] consensus::Index hashed_index_before(std::uint64_t seq) const;
   void fenced(consensus::NodeId node);
   void recorded(consensus::NodeId node, const HashEntry& entry);
   /// Returns the number of state hashes compared with an earlier hash for the same batch.
@@ -94,6 +102,7 @@ class ClusterOracle {
   std::map<std::uint64_t, HashEntry> roots_;
   std::uint64_t roots_compared_ = 0;
   bool compares_roots_ = true;
+  std::vector<std::pair<consensus::Index, consensus::Index>> doubted_;  // Each range excludes its first batch.
   bool may_lose_entries_ = false;
   std::uint64_t loss_reports_ = 0;
   std::uint64_t lost_entries_ = 0;

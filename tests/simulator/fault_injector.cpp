@@ -74,6 +74,7 @@ void FaultInjector::step() {
 
 void FaultInjector::stop() {
   members_.trace("fault injection stopped");
+  lasting_ = none;
   members_.fabric().heal();
   members_.fabric().set_delay_us(300);
   members_.fabric().reset_links();
@@ -157,6 +158,7 @@ void FaultInjector::start(std::uint32_t member) {
 }
 
 void FaultInjector::inject_network_fault(std::uint32_t member, std::uint32_t other) {
+  lasting_.network = true;
   switch (below(7)) {
     case 0:
       members_.trace("link from node {} to node {} is down", member + 1, other + 1);
@@ -179,6 +181,7 @@ void FaultInjector::inject_network_fault(std::uint32_t member, std::uint32_t oth
     }
     default:
       members_.trace("all partitions healed");
+      lasting_.network = false;
       return members_.fabric().heal();
   }
 }
@@ -200,6 +203,7 @@ void FaultInjector::inject_connection_fault() {
 }
 
 void FaultInjector::inject_disk_fault(std::uint32_t member) {
+  lasting_.disks = true;
   switch (below(6)) {
     case 0:
       members_.trace("node {}'s disk stalls", member + 1);
@@ -214,11 +218,13 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
       return members_.fail_disk(member, 1 + below(30), fault);
     }
     default:
+      lasting_.disks = false;
       for (std::uint32_t i = 0; i < members_.size(); ++i) members_.set_disk(i, Pace::normal);
   }
 }
 
 void FaultInjector::inject_clock_fault(std::uint32_t member) {
+  lasting_.clocks = true;
   switch (below(4)) {
     case 0: {
       const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // An error of an hour bars a member from leading.

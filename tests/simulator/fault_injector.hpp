@@ -59,11 +59,14 @@ class FaultInjector {
   /// Removes all faults and starts the members that are down.
   void stop();
 
+  /// Returns the kinds of the faults that have been injected and not removed since. Kills do not last.
+  [[nodiscard]] const FaultKinds& lasting() const { return lasting_; }
   [[nodiscard]] const FaultStats& stats() const { return stats_; }
 
  private:
   using Crash = SimulatedMembers::Crash;
   using Pace = SimulatedMembers::Pace;
+  static constexpr FaultKinds none{false, false, false, false, false};
   static constexpr std::int64_t second_ns = 1'000'000'000;
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
@@ -90,6 +93,7 @@ class FaultInjector {
   std::mt19937_64 random_;
   std::function<void(std::uint32_t)> before_crash_;
   FaultStats stats_;
+  FaultKinds lasting_ = none;
 };
 
 }  // namespace lockstep::testing

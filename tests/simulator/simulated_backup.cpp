@@ -48,6 +48,7 @@ class SimulatedBackup::Worker final : public BackupWorker {
   }
   std::optional<Result<void>> take_result() override { return std::exchange(result_, std::nullopt); }
 
+  [[nodiscard]] bool has_job() const { return wake_at_ns_.has_value(); }
   [[nodiscard]] bool is_due() const { return wake_at_ns_ && *wake_at_ns_ <= backup_.clock_->steady_ns(); }
   /// Runs the job until it sleeps or ends.
   void resume() {
@@ -183,6 +184,10 @@ void SimulatedBackup::step() {
     if (worker->is_due()) worker->resume();
   for (const auto& agent : agents_)
     if (agent != nullptr) agent->poll();
+}
+
+bool SimulatedBackup::is_transferring() const {
+  return std::ranges::any_of(workers_, &Worker::has_job);
 }
 
 Result<void> SimulatedBackup::transfer(Link link, std::size_t bytes, std::int64_t timeout_ns) {

@@ -65,6 +65,8 @@ class SimulatedBackup {
   void kill(std::size_t index) { agents_[index].reset(); }
   /// Continues the jobs that are due, and polls the agents.
   void step();
+  /// Returns true while a job is in progress.
+  [[nodiscard]] bool is_transferring() const;
 
  private:
   class AgentClock;

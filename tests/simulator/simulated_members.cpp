@@ -13,6 +13,7 @@
 #include "journal/repair/inspect.hpp"
 #include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "replay/core/releases.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
@@ -101,6 +102,8 @@ bool SimulatedMembers::is_up(std::uint32_t member) const {
 
 bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   Member& it = members_[member];
+  if (clock_.steady_ns() < it.down_until_ns) return false;
+
   NodeConfig config;
   config.executors = 1 + static_cast<std::uint32_t>(random_() % 3);
   config.perimeters = 1 + static_cast<std::uint32_t>(random_() % 3);
@@ -128,6 +131,7 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
                   "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);
+  may_reject = may_reject || (is_standalone_ && oracle_.has_doubts() && rejection.contains("own hash log"));
   if (!rejection.empty() && !may_reject && !(it.is_leaving && rejection.contains("was removed")))
     oracle_.report_violation(invariant::members_start, fmt::format("node {}: {}", member + 1, rejection));
   if (rejection.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
@@ -349,6 +353,11 @@ Result<UpgradeMessage> SimulatedMembers::migrate(std::uint32_t member, const Mig
   return report;
 }
 
+bool SimulatedMembers::has_missed_upgrade(std::uint32_t member) const {
+  const auto current = is_up(member) && release_of(member) != leading_release_ ? status(member) : std::nullopt;
+  return current && current->last_index == 0 && leading_release_ != 0;
+}
+
 void SimulatedMembers::isolate(std::uint32_t member) {
   for (std::uint32_t other = 0; other < size(); ++other) {
     fabric_.cut(member, other);
@@ -369,6 +378,7 @@ void SimulatedMembers::step() {
          iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns();
          --iterations)
       poll_once(i);
+  if (const std::optional<std::uint32_t> leading = leader()) leading_release_ = release_of(*leading);
   clock_.advance(static_cast<std::int64_t>(20'000 + random_() % 200'000));
 }
 
@@ -500,7 +510,10 @@ void SimulatedMembers::open(std::uint32_t member, const detail::CodecFactory& re
   if (before_start_) before_start_(config);
   // The copy of the generator keeps the faults of a seed independent of the placements.
   randomize_shard_loads(it.disk, config.genesis.shards, std::mt19937_64(random_)() + total_starts_);
-  it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
+  const bool follows_leader =
+      releases_.size() > 1 && releases_.contains(leading_release_) && !newest_genesis(it.disk, "/node");
+  it.release = follows_leader ? leading_release_ : releases_.rbegin()->first;
+  if (handover_.state) it.release = std::exchange(handover_.needed_release, 0);
   for (;;) {
     if (before_poll_) before_poll_(member);
     running_ = member;

@@ -139,6 +139,19 @@ class SimulatedMembers {
   [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
   /// Returns true if the member started successfully and has not been killed.
   [[nodiscard]] bool is_up(std::uint32_t member) const;
+  /// Returns true if the member's last start has failed. Call kill() before the next one.
+  [[nodiscard]] bool is_rejected(std::uint32_t member) const {
+    return members_[member].node != nullptr && !members_[member].node->rejection().empty();
+  }
+  /// One run of a member, from its start to its end.
+  struct Process {
+    std::uint32_t member = 0;
+    std::uint64_t start = 0;
+  };
+  [[nodiscard]] Process process_of(std::uint32_t member) const { return {member, starts(member)}; }
+  [[nodiscard]] bool is_running(const Process& process) const {
+    return is_up(process.member) && starts(process.member) == process.start;
+  }
   [[nodiscard]] SimulatedNode& at(std::uint32_t member) { return *members_[member].node; }
   [[nodiscard]] Durability durability() const { return durability_; }
   [[nodiscard]] ManualClock& clock() { return clock_; }
@@ -146,6 +159,11 @@ class SimulatedMembers {
 
   /// Starts the member. Returns false if startup fails, which also fails the test unless `may_reject` is set.
   bool start(std::uint32_t member, bool may_reject = false);
+
+  /// Makes start() do nothing for `for_ns`, as while a host is out of order.
+  void keep_down(std::uint32_t member, std::int64_t for_ns) {
+    members_[member].down_until_ns = clock_.steady_ns() + for_ns;
+  }
 
   /// Speed at which a disk completes I/O.
   enum class Pace {
@@ -185,10 +203,15 @@ class SimulatedMembers {
   void set_memory(std::function<MemoryUse(std::uint32_t)> read) { read_memory_ = std::move(read); }
 
   /// Makes another release of the application available to all members. A member starts with the newest release, unless
-  /// its data requires a different one.
+  /// its data requires a different one. A member without data starts with the release of the latest leader.
   void install_release(const Application& application) { releases_[application.release()] = &application; }
   void remove_release(std::uint32_t release) { releases_.erase(release); }
   [[nodiscard]] std::uint32_t release_of(std::uint32_t member) const { return members_[member].release; }
+  /// Returns true if the member has no data and runs another release than the leader, so that it needs a restart.
+  [[nodiscard]] bool has_missed_upgrade(std::uint32_t member) const;
+  [[nodiscard]] const Application& application_of(std::uint32_t member) const {
+    return *releases_.at(release_of(member));
+  }
   /// Sets a hook that runs before each state migration of an upgrade, including trial runs. If the hook returns an
   /// error, the migration fails with that error, or hangs if the error is `busy`.
   using MigrationHook = std::function<Result<void>(std::uint32_t member, const MigrationTask&)>;
@@ -297,6 +320,7 @@ class SimulatedMembers {
     MemoryDisk disk;                               ///< Disk contents while the member is down.
     std::unique_ptr<MemberClock> clock = nullptr;  // Must outlive the node.
     std::unique_ptr<SimulatedNode> node = nullptr;
+    std::int64_t down_until_ns = 0;
     std::int64_t paused_until_ns = 0;
     std::int64_t executors_paused_until_ns = 0;
     std::int64_t perimeters_paused_until_ns = 0;
@@ -346,6 +370,7 @@ class SimulatedMembers {
   Result<std::unique_ptr<consensus::Engine>> make_engine(consensus::RaftOptions options, std::uint32_t seed);
 
   std::map<std::uint32_t, const Application*> releases_;
+  std::uint32_t leading_release_ = 0;
   ReleaseHandover handover_;  // State that an upgrade passes to the next open().
   MigrationHook before_migration_;
   std::function<MemoryUse(std::uint32_t)> read_memory_;

@@ -17,13 +17,17 @@ void SimulatedOperator::step() {
 bool SimulatedOperator::finish() {
   continue_shutdowns();
   continue_requests();
+  retire_removed();
+  for (std::uint32_t i = 0; i < members_.size(); ++i)
+    if (!members_.is_up(i) && !members_.is_retired(i)) members_.start(i);
+  return stopping_.empty() && requests_.empty();
+}
+
+void SimulatedOperator::retire_removed() {
   for (const std::uint32_t member : removed_) {
     if (members_.is_up(member)) before_stop_(member);
     members_.retire(member);
   }
-  for (std::uint32_t i = 0; i < members_.size(); ++i)
-    if (!members_.is_up(i) && !members_.is_retired(i)) members_.start(i);
-  return stopping_.empty() && requests_.empty();
 }
 
 void SimulatedOperator::start_task() {
@@ -38,7 +42,7 @@ void SimulatedOperator::start_task() {
     case 2:
     case 3:
       members_.trace("node {} receives SIGTERM", member + 1);
-      return stopping_.push_back(process_of(member));
+      return stopping_.push_back(members_.process_of(member));
     default:
       return back_up(member);
   }
@@ -78,7 +82,7 @@ void SimulatedOperator::lose_disk(std::uint32_t member) {
 
 void SimulatedOperator::continue_shutdowns() {
   std::erase_if(stopping_, [&](const Process& process) {
-    if (!is_running(process)) return true;
+    if (!members_.is_running(process)) return true;
     if (!members_.poll_shutdown(process.member)) return false;
     before_stop_(process.member);
     members_.stop(process.member);
@@ -91,7 +95,7 @@ void SimulatedOperator::continue_shutdowns() {
 void SimulatedOperator::continue_requests() {
   using Outcome = cluster::MembershipReply::Outcome;
   if (requests_.empty()) return;
-  if (!asked_ || !is_running(*asked_) || members_.has_failed(asked_->member)) return post_request();
+  if (!asked_ || !members_.is_running(*asked_) || members_.has_failed(asked_->member)) return post_request();
   const cluster::MembershipChanger& changer = *members_.at(asked_->member).node().membership_changer();
   const cluster::MembershipReply reply = *changer.reply(changer.last());
   if (reply.outcome == Outcome::waiting) return;
@@ -108,7 +112,8 @@ void SimulatedOperator::continue_requests() {
 void SimulatedOperator::post_request() {
   asked_.reset();
   const auto leader = members_.leader();
-  if (leader && members_.at(*leader).node().membership_changer()->post(requests_.front())) asked_ = process_of(*leader);
+  if (leader && members_.at(*leader).node().membership_changer()->post(requests_.front()))
+    asked_ = members_.process_of(*leader);
 }
 
 }  // namespace lockstep::testing

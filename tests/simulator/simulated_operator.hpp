@@ -36,24 +36,28 @@ class SimulatedOperator {
   void step();
   /// Like step(), but starts no task and restarts stopped members. Returns true once all tasks are complete.
   [[nodiscard]] bool finish();
+  /// Stops the members that have been removed from the cluster.
+  void retire_removed();
+  /// Deletes the old copies of disks.
+  void forget_copies() { backups_.clear(); }
+
+  [[nodiscard]] bool is_changing_members() const {
+    return !requests_.empty() && requests_.front().kind != Kind::transfer;
+  }
+  /// Returns true during a shutdown or a transfer of leadership.
+  [[nodiscard]] bool is_commanding() const {
+    return !stopping_.empty() || (!requests_.empty() && !is_changing_members());
+  }
   [[nodiscard]] const OperatorStats& stats() const { return stats_; }
 
  private:
   using Kind = cluster::MembershipRequest::Kind;
-  /// One run of a member, from its start to its end.
-  struct Process {
-    std::uint32_t member = 0;
-    std::uint64_t start = 0;
-  };
+  using Process = SimulatedMembers::Process;
   struct Backup {
     MemoryDisk disk;
     consensus::Index last_index = 1;
   };
 
-  [[nodiscard]] Process process_of(std::uint32_t member) const { return {member, members_.starts(member)}; }
-  [[nodiscard]] bool is_running(const Process& process) const {
-    return members_.is_up(process.member) && members_.starts(process.member) == process.start;
-  }
   void start_task();
   void plan_replacement(std::uint32_t member);
   void back_up(std::uint32_t member);

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Crashes the handlers of one group, and ends a lasting halt as an operator would.
+
+#include "runtime/cluster/replicator.hpp"
+#include "tests/simulation/divergence_incidents.hpp"
+#include "tests/simulation/linked_groups.hpp"
+
+namespace lockstep::linked_groups {
+
+class CrashIncidents {
+ public:
+  enum class Kind {
+    call,        ///< A timer repeats a call that crashes every member.
+    request,     ///< A client's request crashes every member.
+    some_hosts,  ///< It crashes only on some hosts, so another member may answer it.
+  };
+
+  /// With `confirms_skips`, the operator may skip a request of Kind::some_hosts with --confirm.
+  CrashIncidents(LinkedGroups& linked, std::size_t group, DivergenceIncidents& divergences, Totals& totals,
+                 bool confirms_skips)
+      : linked_(linked),
+        group_(group),
+        members_(linked.groups[group]),
+        divergences_(divergences),
+        totals_(totals),
+        confirms_skips_(confirms_skips),
+        client_(members_, careless_token, linked.below(UINT64_MAX)) {}
+
+  void begin(Kind kind) {
+    ++incidents_;
+    if (kind == Kind::call) return linked_.send_transfer(group_, "poison");
+
+    const std::uint64_t office = linked_.below(offices);
+    const std::span<const std::byte> transfer = linked_.new_transfer(group_, office, "note");
+    const std::uint64_t request = decode<regions::Transfer>(transfer.data()).to();
+    fragile_hosts_[request] = kind == Kind::request ? every_host : choose_hosts();
+    REQUIRE(client_.send(wire::FrameKind::request, ref<Office>(office).address(), message_id<regions::Transfer>,
+                         transfer));
+  }
+
+  void step() {
+    if (client_.in_flight() != 0) client_.step();
+    while (const auto done = client_.next_completion())
+      if (done->result) linked_.results[group_].told.note_reply(done->result->as<regions::Credited>()->balance());
+
+    if (has_crashed_ && linked_.below(200) == 0) operate();
+  }
+
+  void on_credit(const regions::Credit& credit, const Context& cx) {
+    if (credit.cents() != poison_cents || !members_.running_member() || cx.now() <= fixed_until_) return;
+    crashed_at_ = std::max(crashed_at_, cx.now());
+    crash();
+  }
+
+  void on_report(const HistoryStep& step) {
+    const auto hosts = fragile_hosts_.find(step.request);
+    const std::optional<std::uint32_t> member = members_.running_member();
+    if (hosts == fragile_hosts_.end() || !member || (hosts->second >> *member & 1U) == 0) return;
+    crashed_request_ = step.request;
+    crash();
+  }
+
+  /// Returns true from a crash until all members run and none is halted.
+  [[nodiscard]] bool is_active() const { return has_crashed_; }
+  /// Returns true if the operator has given a command since the last call.
+  [[nodiscard]] bool take_command() { return std::exchange(has_commanded_, false); }
+
+  /// Call once the group is quiet.
+  void check() {
+    check_outages();
+    if (confirmed_request_ == 0) return;
+
+    // Any member may lead next, so each must have the skips that give the clients' results.
+    Totals ignored;
+    for (std::uint32_t i = 0; i != members_.size(); ++i)
+      if (members_.is_up(i)) linked_.check_histories(group_, linked_.add_totals(members_.at(i).disk().copy(), ignored));
+  }
+
+ private:
+  void check_outages() {
+    constexpr std::size_t max_skips = 4;  // For each incident. A jump of the clocks can end a ban early.
+    MemoryDisk disk = linked_.leader_disk(group_);
+    const std::size_t skips = must(read_skips(disk, "/node")).all.size();
+    if (skips > max_skips * std::max<std::size_t>(incidents_, 1))
+      members_.oracle().report_violation(invariant::few_outages, pluralize(skips, "skip"));
+  }
+
+  using Crash = SimulatedMembers::Crash;
+  using Time = decltype(std::declval<Context>().now());
+  using Hosts = std::uint32_t;  // Bit N stands for member N.
+
+  static constexpr Hosts every_host = ~Hosts{0};
+
+  /// Chooses one member, or all but the leader.
+  Hosts choose_hosts() {
+    const auto any = static_cast<std::uint32_t>(linked_.below(members_.size()));
+    return linked_.below(3) == 0 ? Hosts{1} << any : ~(Hosts{1} << members_.leader().value_or(any));
+  }
+
+  void crash() {
+    if (!std::exchange(has_crashed_, true)) working_at_ = linked_.now();
+    ++totals_["handler_crashes"];
+    // The crash handler lets the journal store what the node has acknowledged.
+    if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
+    members_.crash_in_handler(Crash::process_crash);
+  }
+
+  void operate() {
+    std::vector<std::uint32_t> halted;
+    bool are_all_up = true;
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if (linked_.has_halted(group_, i)) halted.push_back(i);
+      are_all_up = are_all_up && (members_.is_up(i) || members_.is_retired(i));
+    }
+
+    if (halted.empty()) {
+      working_at_ = linked_.now();
+      has_crashed_ = !are_all_up || !members_.leader();
+    } else if (linked_.now() - working_at_ > 1s) {
+      deploy_fix(halted);
+    } else if (members_.size() > 1 && linked_.below(8) == 0) {
+      skip(halted[linked_.below(halted.size())]);
+    }
+  }
+
+  void skip(std::uint32_t member) {
+    const auto record = CrashFile::read(members_.at(member).disk(), "/node");
+    if (!record) return;
+    const InvocationId id = record->crash.invocation.id;
+    const auto hosts = fragile_hosts_.find(crashed_request_);
+    const bool confirms = confirms_skips_ && hosts != fragile_hosts_.end() && hosts->second != every_host;
+
+    if (confirms && std::exchange(confirmed_request_, crashed_request_) != crashed_request_) {
+      lose_survivors(hosts->second);
+      working_at_ = linked_.now() + 2s;  // The command waits for the members that are down.
+      linked_.results[group_].told.confirm_skip(crashed_request_);
+      divergences_.note_confirmed_skip(id.batch);
+    }
+
+    members_.trace("the operator asks node {} to skip {}{}", member + 1, id.text(), confirms ? " with --confirm" : "");
+    ++totals_[confirms ? "confirmed_skips" : "requested_skips"];
+    has_commanded_ = true;
+    if (members_.is_up(member)) std::ignore = members_.at(member).node().replicator()->request_skip(id, confirms);
+  }
+
+  /// No skip is possible while a member runs that has executed the request.
+  void lose_survivors(Hosts fragile) {
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if ((fragile >> i & 1U) != 0 || !members_.is_up(i) || members_.may_fail(i)) continue;
+      members_.kill(i, Crash::process_crash);
+      members_.keep_down(i, static_cast<std::int64_t>(1'500'000'000 + linked_.below(1'000'000'000)));
+    }
+  }
+
+  /// A halt lasts if a member cannot prove that it has released nothing. The fix covers only the crashes so far.
+  void deploy_fix(const std::vector<std::uint32_t>& halted) {
+    members_.trace("the operator deploys a fix");
+    fixed_until_ = crashed_at_;
+    fragile_hosts_.clear();
+    working_at_ = linked_.now();
+
+    for (std::uint32_t i = 0; i != members_.size(); ++i) members_.raise_handler_timeout(i);
+    for (const std::uint32_t member : halted)
+      if (!members_.may_fail(member)) members_.kill(member, Crash::process_crash);
+  }
+
+  LinkedGroups& linked_;
+  std::size_t group_;
+  SimulatedMembers& members_;
+  DivergenceIncidents& divergences_;
+  Totals& totals_;
+  bool confirms_skips_;
+  GroupClient client_;
+
+  std::size_t incidents_ = 0;
+  std::map<std::uint64_t, Hosts> fragile_hosts_;  // By HistoryStep::request.
+  std::uint64_t crashed_request_ = 0;
+  std::uint64_t confirmed_request_ = 0;
+  Time crashed_at_;
+  Time fixed_until_;
+  client::Instant working_at_;
+  bool has_crashed_ = false;
+  bool has_commanded_ = false;
+};
+
+}  // namespace lockstep::linked_groups

@@ -71,7 +71,6 @@ runtime_cold_sources = files(
   'authentication/key_refresher.cpp',
   'authentication/token_verifier.cpp',
   'cluster/divergence/divergence_monitor.cpp',
-  'cluster/divergence/marker_files.cpp',
   'cluster/health/corruption_response.cpp',
   'cluster/membership/force_reconfigure.cpp',
   'cluster/membership/membership_changer.cpp',
@@ -95,6 +94,9 @@ runtime_cold_sources = files(
   'core/handler_list.cpp',
   'core/placement.cpp',
   'core/upgrade_record.cpp',
+  'recovery/member_state.cpp',
+  'recovery/old_markers.cpp',
+  'recovery/start_plan.cpp',
   'crash/backtrace.cpp',
   'crash/bans.cpp',
   'crash/crash_handler.cpp',
@@ -187,7 +189,8 @@ runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_d
 # Each of these three lists is a unit.
 runtime_cluster_tests = files(
   'cluster/divergence/checkpoint_agreement_test.cpp',
-  'cluster/divergence/marker_files_test.cpp',
+  'recovery/member_state_test.cpp',
+  'recovery/start_plan_test.cpp',
   'cluster/member_metrics_test.cpp',
   'cluster/membership/force_reconfigure_test.cpp',
   'cluster/membership/membership_changer_test.cpp',

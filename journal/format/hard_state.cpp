@@ -50,6 +50,18 @@ bool is_newer(const HardState& state) {
          !all_zero(std::as_bytes(std::span(state.zero2)));
 }
 
+/// A standalone node has no vote to keep, and begins again with term 1 if it founds a cluster with its copies.
+void assert_transition(const HardState& from, const HardState& to) {
+  LOCKSTEP_ASSERT(to.cluster_id == from.cluster_id && to.replica_id == from.replica_id,
+                  "a directory must keep its identity");
+  LOCKSTEP_ASSERT(to.incarnation >= from.incarnation, "the number of starts must not decrease");
+  if (!from.is_member()) return;
+
+  LOCKSTEP_ASSERT(to.term >= from.term, "a member's term must not decrease");
+  LOCKSTEP_ASSERT(to.term > from.term || from.voted_for == 0 || to.voted_for == from.voted_for,
+                  "a member must keep its vote until the next term");
+}
+
 }  // namespace
 
 Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path) {
@@ -133,6 +145,8 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
 }
 
 Result<void> HardStateFile::store(HardState next) {
+  assert_transition(value_, next);
+
   // Repair the stale copy first, so that a crash cannot leave both copies invalid or more than one update apart.
   if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_.id(), value_, *lagging_copy_, sector_));
   lagging_copy_.reset();

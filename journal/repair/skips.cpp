@@ -10,6 +10,7 @@
 
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/disk/replace_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
@@ -153,13 +154,7 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
 }
 
 Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip) {
-  const std::string path = directory + "/" + skip_file_name(skip);
-  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path + ".tmp", OpenMode::append));
-  LOCKSTEP_TRY(disk.truncate(file.id(), 0));
-  LOCKSTEP_TRY(disk.write(file.id(), 0, skip.bytes()));
-  LOCKSTEP_TRY(disk.sync(file.id()));
-  LOCKSTEP_TRY(disk.rename(path + ".tmp", path));
-  return disk.sync_directory(directory);
+  return replace_file(disk, directory, skip_file_name(skip), skip.bytes());
 }
 
 Result<void> remove_foreign_skips(Disk& disk, const std::string& directory, std::uint64_t from_index) {

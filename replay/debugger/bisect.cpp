@@ -17,7 +17,7 @@
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep {
 namespace {
@@ -698,8 +698,10 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
   if (opened ? found.batches.last == 0 : opened.error().code == ErrorCode::incomplete) {
     for (std::size_t side = 0; side < 2; ++side) {
       found.sides[side].path = paths[side];
-      found.sides[side].rebuild = LOCKSTEP_TRY(cluster::read_differing_rebuild(disk, paths[side]));
-      if (!found.sides[side].rebuild.empty()) found.cause = Bisection::Cause::rebuild;
+      const cluster::MemberState member = LOCKSTEP_TRY(cluster::read_member_state(disk, paths[side]));
+      if (!member.fence || !member.fence->is_in_rebuild) continue;
+      found.sides[side].rebuild = member.details;
+      found.cause = Bisection::Cause::rebuild;
     }
     if (opened || found.cause == Bisection::Cause::rebuild) return found;
   }

@@ -76,18 +76,17 @@ Result<bool> find_unhashed_term(const NodeView& node, const cluster::Fence& fenc
 
 MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   StateMachine& state = node.state;
-  MemberReport report{
-      .node = node.log.member().self(),
-      .incarnation = state.identity().incarnation,
-      .cluster = state.identity().cluster_id.hex(),
-      .data = node.env.config.data,
-      .leader = node.log.replicator().status().leader,
-      .serves = node.accepts_records(),
-      .executes = !state.is_log_only(),
-      .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
-      .last_batch = node.log.sealed_index(),
-      .last_break = state.execution().snapshots()->last_break(),
-      .resumed_batch = cluster::last_resumed_batch(node.env.reactor().blocking_disk(), node.env.config.data)};
+  MemberReport report{.node = node.log.member().self(),
+                      .incarnation = state.identity().incarnation,
+                      .cluster = state.identity().cluster_id.hex(),
+                      .data = node.env.config.data,
+                      .leader = node.log.replicator().status().leader,
+                      .serves = node.accepts_records(),
+                      .executes = !state.is_log_only(),
+                      .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
+                      .last_batch = node.log.sealed_index(),
+                      .last_break = state.execution().snapshots()->last_break(),
+                      .resumed_batch = state.resumed_batch()};
   for (const cluster::MemberView& each : node.log.replicator().members())
     if (each.member.role == consensus::MemberRole::voter) report.voters.push_back(each.member.id);
   if (batch != 0) {

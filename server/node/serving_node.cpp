@@ -620,7 +620,7 @@ Result<void> ServingNode::keep_objects() {
   if (!fence || fence->has_lost_state()) return {};
 
   fence->has_objects = true;
-  return cluster::append_marker(env_.disk(), config_.data, cluster::fence_line(*fence));
+  return cluster::store_fence(env_.disk(), config_.data, *fence);
 }
 
 void ServingNode::save_snapshot(std::uint64_t durable_index) {

@@ -23,6 +23,7 @@
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/recovery/start_plan.hpp"
 #include "runtime/storage/kept_objects.hpp"
 #include "server/startup/unfence.hpp"
 
@@ -68,8 +69,7 @@ Genesis first_genesis(const NodeEnvironment& env) {
 /// The results of check_before_recovery().
 struct Preflight {
   Genesis genesis;
-  std::optional<cluster::Fence> fence;
-  std::optional<cluster::Fence> retried_fence;  ///< The fence of a replay that this start tries again.
+  bool stays_fenced = false;
   std::optional<ReplayStart>
       replay_start;               ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
   std::uint64_t saved_index = 0;  ///< The result of find_saved_index().
@@ -271,37 +271,38 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
   return file.store(state);
 }
 
-/// A replay that failed may succeed once its cause is fixed, for example a variable of the environment.
-bool may_retry_replay(const cluster::Fence& fence, const HardState& state) {
-  return fence.cause == cluster::Fence::Cause::replay && fence.next == cluster::Fence::Next::wait &&
-         state.activation_index <= state.snapshot_index && state.snapshot_index < fence.batch &&
-         state.last_build.id == own_build_bytes();
+Result<StartFacts> read_facts(const NodeEnvironment& env, const std::optional<JournalFacts>& journal) {
+  StartFacts facts = LOCKSTEP_TRY(read_start_facts(env.disk(), env.config.data, own_build_bytes()));
+  facts.is_configured_as_member = env.is_member();
+  facts.journal = journal;
+  return facts;
 }
 
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
-  auto& [genesis, fence, retried_fence, replay_start, saved_index, saved_entries] = preflight;
+  auto& [genesis, is_fenced, replay_start, saved_index, saved_entries] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
-  fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
-  if (fence && !has_gaps && may_retry_replay(*fence, state)) retried_fence = std::exchange(fence, std::nullopt);
+  is_fenced = stays_fenced(LOCKSTEP_TRY(read_facts(env, JournalFacts{.has_gaps = has_gaps})));
+
   replay_start.reset();
   // Another build loads the snapshot twice, because of its trial replay.
-  if (!fence && state.last_build.id != own_build_bytes() && state.last_build.id != LastBuild::Id{})
+  if (!is_fenced && state.last_build.id != own_build_bytes() && state.last_build.id != LastBuild::Id{})
     env.read_cache->include_snapshots();
-  saved_index = fence ? 0 : find_saved_index(env, state);
+  saved_index = is_fenced ? 0 : find_saved_index(env, state);
   if (!has_gaps)
-    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, fence.has_value(), saved_index)))
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, is_fenced, saved_index)))
       replay_start.emplace(std::move(*start));
+
   genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
   if (!replay_start) {
     LOCKSTEP_TRY(releases.require({.genesis = genesis}));
     return validate(genesis);
   }
-  if (!env.is_member() && state.is_member())
-    LOCKSTEP_TRY(require_only_member(env, state, *replay_start, fence.has_value()));
+
+  if (!env.is_member() && state.is_member()) LOCKSTEP_TRY(require_only_member(env, state, *replay_start, is_fenced));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
   return validate(genesis);
@@ -509,78 +510,188 @@ Result<std::optional<Activation>> find_missed_upgrade(const NodeEnvironment& env
   return std::nullopt;
 }
 
+/// Runs the steps of one start.
+class Startup {
+ public:
+  Startup(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress, ReleaseHandover& handover)
+      : env_(env), data_(env.config.data), directory_(directory), progress_(progress), handover_(handover) {}
+
+  Result<RecoveredNode> run() {
+    member_ = LOCKSTEP_TRY(cluster::ClusterServices::make(env_.config, &env_.application.manifest()));
+    for (;;) {
+      const StartFacts facts = LOCKSTEP_TRY(read_facts(env_, journal_facts()));
+      const StartStep step = plan_start(facts).step;
+
+      switch (step) {
+        case StartStep::install_snapshot:
+          LOCKSTEP_TRY(install_snapshot());
+          break;
+        case StartStep::load_fetched_state:
+        case StartStep::resume_own_state:
+          LOCKSTEP_TRY(complete_unfence());
+          break;
+        case StartStep::recover_journal:
+          LOCKSTEP_TRY(recover_journal());
+          break;
+        case StartStep::found_cluster:
+          LOCKSTEP_TRY(become_member());
+          break;
+        case StartStep::leave_cluster:
+          LOCKSTEP_TRY(leave_cluster(*journal_));
+          break;
+
+        case StartStep::refuse_removed:
+          return std::unexpected(cluster::removal_error(data_));
+        case StartStep::repair:
+          return open_for_repair();
+        case StartStep::stay_fenced:
+        case StartStep::retry_replay:
+        case StartStep::serve:
+          return open_state(step, facts);
+      }
+    }
+  }
+
+ private:
+  [[nodiscard]] std::optional<JournalFacts> journal_facts() const {
+    if (!journal_) return std::nullopt;
+    return JournalFacts{.has_gaps = !journal_->gaps.empty(), .has_start = preflight_->replay_start.has_value()};
+  }
+
+  /// Releases the directory's lock, for a step that changes what recovery has found.
+  void close_journal() {
+    journal_.reset();
+    preflight_.reset();
+  }
+
+  Result<void> install_snapshot() {
+    close_journal();
+    if (LOCKSTEP_TRY(apply_pending_install(env_.disk(), data_)))
+      log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", data_);
+    return {};
+  }
+
+  Result<void> complete_unfence() {
+    close_journal();
+    is_unfenced_ = true;
+    return cluster::complete_unfence(env_.disk(), data_, /*saves_bundle=*/!env_.config.is_simulated);
+  }
+
+  Result<void> recover_journal() {
+    RecoveryOptions options = member_->recovery_options(env_.config);
+    options.durability = env_.config.durability;
+    options.boot_id = env_.clock.boot_id();
+    options.is_handover = handover_.state.has_value();
+
+    if (env_.is_member()) {
+      // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
+      options.cluster = !LOCKSTEP_TRY(check_founder(env_.disk(), env_.config, member_->initial_members()));
+      if (!options.cluster) options.replica_id.reset();
+      LOCKSTEP_TRY(install_snapshot());  // This only removes the rest of an interrupted download.
+    }
+
+    if (!options.is_handover) start_read_cache(env_);
+    releases_.emplace(env_.disk(), env_.config, env_.application, handover_);
+    Preflight& preflight = preflight_.emplace();
+    journal_.emplace(LOCKSTEP_TRY(recover_needed_journal(env_, options, *releases_, preflight)));
+
+    derive_sizes(env_.config, preflight.genesis, env_.application.schema().size());
+    log_reply_limit(env_.config, preflight.genesis);
+    member_->set_hash_secret(preflight.genesis.hash_secret);
+    return {};
+  }
+
+  Result<void> become_member() {
+    env_.read_cache->stop();
+    LOCKSTEP_TRY(found_cluster(env_, member_->initial_members(), *preflight_->replay_start, std::move(*journal_)));
+    close_journal();
+    return {};
+  }
+
+  RecoveredNode open_for_repair() {
+    if (journal_->gaps.empty()) journal_->gaps.push_back(missing_snapshot(journal_->hard_state.value()));
+    return finish(nullptr);
+  }
+
+  Result<RecoveredNode> open_state(StartStep step, const StartFacts& facts) {
+    LOCKSTEP_ASSERT((step == StartStep::stay_fenced) == preflight_->stays_fenced,
+                    "recovery must have chosen the snapshot for the step that follows it");
+    directory_.take_lock(*journal_);
+    HardStateFile& hard_state = journal_->hard_state;
+    const Genesis& genesis = preflight_->genesis;
+
+    StateMachine::ReplayPlan plan = LOCKSTEP_TRY(plan_replay());
+    plan.resumed_batch = facts.member.resumed_batch;
+    if (step == StartStep::stay_fenced) plan.fence = facts.member.fence;
+    if (!releases_->is_superseded()) LOCKSTEP_TRY(admit_build(env_, genesis, plan, hard_state));
+    auto state = LOCKSTEP_TRY(StateMachine::open(env_, hard_state.value(), genesis, std::move(plan)));
+
+    if (step == StartStep::retry_replay && !state->fence()) LOCKSTEP_TRY(cluster::end_fence(env_.disk(), data_));
+    // The next replay may not reach this state again. The snapshot's checkpoint also lets the peers confirm the state.
+    if (is_unfenced_ && !state->is_log_only())
+      state->execution().snapshots()->require_snapshot(state->replay_end().index + 1);
+
+    LOCKSTEP_TRY(require_current_release(*state));
+    return finish(std::move(state));
+  }
+
+  /// Also reads the Raft log, which tells how far to replay.
+  Result<StateMachine::ReplayPlan> plan_replay() {
+    StateMachine::ReplayPlan plan{.start = std::move(*preflight_->replay_start),
+                                  .journal_end = journal_->position,
+                                  .fence = {},
+                                  .progress = progress_,
+                                  .scanned_from_index = journal_->scanned_from_index};
+    LOCKSTEP_TRY(releases_->record_start(plan.start, journal_->hard_state));
+
+    const std::uint64_t saved_index = preflight_->saved_index;
+    plan.needs_snapshot = releases_->is_handed_over();
+    plan.is_saved = saved_index != 0 && saved_index == plan.start.position.index && !plan.needs_snapshot;
+
+    LOCKSTEP_TRY(member_->read_log(env_.disk(), *journal_, cluster::manifest_of(plan.start.snapshot),
+                                   plan.needs_snapshot || plan.is_saved, std::move(preflight_->saved_entries)));
+    plan.commit_index = member_->stored().commit_index;
+    return plan;
+  }
+
+  /// Fails if the log has a committed upgrade, after which another release must run.
+  Result<void> require_current_release(StateMachine& state) {
+    const Genesis& genesis = preflight_->genesis;
+    const std::optional<Activation> upgrade =
+        state.fence() ? LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis)) : state.activation();
+    if (upgrade) return std::unexpected(releases_->leave(*upgrade, journal_->hard_state));
+
+    LOCKSTEP_TRY(record_halt(state, journal_->hard_state));
+    if (!releases_->is_superseded() || !env_.is_member()) return {};
+    return fail(ErrorCode::incompatible,
+                fmt::format("{0}: the cluster has upgraded from release {1}, but this member is halted and cannot "
+                            "migrate; run `lockstep recover unfence --data {0}` and restart it, or replace it",
+                            data_, genesis.release));
+  }
+
+  RecoveredNode finish(std::unique_ptr<StateMachine> state) {
+    return {std::move(*journal_), preflight_->genesis, preflight_->stays_fenced, std::move(member_), std::move(state)};
+  }
+
+  NodeEnvironment& env_;
+  const std::string& data_;
+  LockedDirectory& directory_;
+  const StartProgress& progress_;
+  ReleaseHandover& handover_;
+  std::unique_ptr<cluster::ClusterServices> member_;
+  bool is_unfenced_ = false;
+
+  // The results of the step `recover_journal`.
+  std::optional<ReleaseSwitch> releases_;
+  std::optional<Preflight> preflight_;
+  std::optional<Recovered> journal_;
+};
+
 }  // namespace
 
 Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress,
                                    ReleaseHandover& handover) {
-  const NodeConfig& config = env.config;
-  auto member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
-  RecoveryOptions options = member->recovery_options(config);
-  options.durability = config.durability;
-  options.boot_id = env.clock.boot_id();
-  bool is_unfenced = false;
-  if (env.is_member()) {
-    // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
-    options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
-    if (!options.cluster) options.replica_id.reset();
-    const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
-    if (installed)
-      log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
-    is_unfenced =
-        LOCKSTEP_TRY(cluster::complete_unfence(env.disk(), config.data, /*saves_bundle=*/!config.is_simulated));
-  }
-  if (!handover.state) start_read_cache(env);
-  ReleaseSwitch releases(env.disk(), config, env.application, handover);
-  options.is_handover = handover.state.has_value();
-  Preflight preflight;
-  Recovered journal = LOCKSTEP_TRY(recover_needed_journal(env, options, releases, preflight));
-  derive_sizes(env.config, preflight.genesis, env.application.schema().size());
-  log_reply_limit(env.config, preflight.genesis);
-  member->set_hash_secret(preflight.genesis.hash_secret);
-  const bool was_fenced = preflight.fence.has_value();
-  if (journal.gaps.empty() && !preflight.replay_start)
-    journal.gaps.push_back(missing_snapshot(journal.hard_state.value()));
-  if (!journal.gaps.empty())
-    return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), nullptr};
-  if (env.is_member() && !journal.hard_state.value().is_member()) {
-    env.read_cache->stop();
-    LOCKSTEP_TRY(found_cluster(env, member->initial_members(), *preflight.replay_start, std::move(journal)));
-    return recover_node(env, directory, progress, handover);
-  }
-  if (!env.is_member() && journal.hard_state.value().is_member()) LOCKSTEP_TRY(leave_cluster(journal));
-  directory.take_lock(journal);
-
-  StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
-                                .journal_end = journal.position,
-                                .fence = preflight.fence,
-                                .progress = progress,
-                                .scanned_from_index = journal.scanned_from_index};
-  LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
-  plan.needs_snapshot = releases.is_handed_over();
-  plan.is_saved =
-      preflight.saved_index != 0 && preflight.saved_index == plan.start.position.index && !plan.needs_snapshot;
-  LOCKSTEP_TRY(member->read_log(env.disk(), journal, cluster::manifest_of(plan.start.snapshot),
-                                plan.needs_snapshot || plan.is_saved, std::move(preflight.saved_entries)));
-  plan.commit_index = member->stored().commit_index;
-  if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
-  auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
-  if (state->fence()) {
-    if (const auto missed = LOCKSTEP_TRY(find_missed_upgrade(env, member->stored(), preflight.genesis)))
-      return std::unexpected(releases.leave(*missed, journal.hard_state));
-  } else if (preflight.retried_fence) {
-    LOCKSTEP_TRY(cluster::archive_marker(env.disk(), config.data, *preflight.retried_fence));
-  }
-  // The next replay may not reach this state again. The snapshot's checkpoint also lets the peers confirm the state.
-  if (is_unfenced && !state->is_log_only())
-    state->execution().snapshots()->require_snapshot(state->replay_end().index + 1);
-  if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
-  LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
-  if (releases.is_superseded() && env.is_member())
-    return fail(ErrorCode::incompatible,
-                fmt::format("{0}: the cluster has upgraded from release {1}, but this member is halted and cannot "
-                            "migrate; run `lockstep recover unfence --data {0}` and restart it, or replace it",
-                            config.data, preflight.genesis.release));
-  return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
+  return Startup(env, directory, progress, handover).run();
 }
 
 cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {

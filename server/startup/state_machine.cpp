@@ -61,8 +61,10 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
                                                          const Genesis& genesis, ReplayPlan plan) {
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
   state->fence_ = plan.fence;
+  state->resumed_batch_ = plan.resumed_batch;
+
   const std::int64_t began_ns = env.clock.steady_ns();
-  LOCKSTEP_TRY(state->restore(plan));
+  while (LOCKSTEP_TRY(state->restore(plan)) == Restored::must_repeat) state->release_state();
   state->execution_->corruption().tolerate(state->memory_faults_.untracked_types);
 
   // A ban must not run out before the node serves.
@@ -79,19 +81,48 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   return state;
 }
 
-Result<void> StateMachine::restore(ReplayPlan& plan) {
+Result<StateMachine::Restored> StateMachine::restore(ReplayPlan& plan) {
   start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
-  auto options = LOCKSTEP_TRY(execution_options(plan));
-  if (fence_) return open_fenced(plan.journal_end, options);
+  const Execution::Options options = LOCKSTEP_TRY(execution_options(plan));
+  if (fence_) {
+    LOCKSTEP_TRY(open_fenced(plan.journal_end, options));
+    return Restored::done;
+  }
+
+  LOCKSTEP_TRY(load_state(plan, options));
+  log_skips();
+
+  const std::int64_t began_ns = env_.clock.steady_ns();
+  const Result<ReplayResult> run = replay(plan);
+  if (!run && fence_) {
+    LOCKSTEP_TRY(handle_mismatch(plan, run.error()));
+    return Restored::must_repeat;
+  }
+
+  replayed_ = LOCKSTEP_TRY(run);
+  judge_corruption();
+  LOCKSTEP_TRY(prepare_to_serve(plan, env_.clock.steady_ns() - began_ns));
+  return Restored::done;
+}
+
+Result<void> StateMachine::load_state(ReplayPlan& plan, Execution::Options options) {
   options.shard_loads = crash_markers_->shard_loads();
   options.expected_loads = resume_shard_loads(options.shard_loads, plan.start);
   execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, options));
   log_placement(execution_->placement(), options.expected_loads);
+
   const std::uint32_t recorders = env_.is_member() && config_.evidence_bytes != 0 ? execution_->executors() : 0;
   for (std::uint32_t i = 0; i < recorders; ++i)
     recorders_.emplace_back(execution_->host(i).get(), config_.evidence_bytes / recorders, plan.start.position.index);
-  LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
+
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i)
+    if (execution_->executor(i).last_break().last_batch < identity_.confirmed_break.last_batch)
+      execution_->host(i).accept_rebuild_differences();
+  return open_hash_log(plan.journal_end.index);
+}
+
+void StateMachine::log_skips() const {
   for (const Skip& skip : recent_skips())
     log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
   for (const Skip& skip : skips_.unrecorded)
@@ -99,23 +130,20 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided; the skip {}",
           skip.invocation.text(), effect_of(skip));
   if (halted_before_) log_halt();
-  const std::int64_t began_ns = env_.clock.steady_ns();
-  for (std::uint32_t i = 0; i < execution_->executors(); ++i)
-    if (execution_->executor(i).last_break().last_batch < identity_.confirmed_break.last_batch)
-      execution_->host(i).accept_rebuild_differences();
-  auto run = replay(plan);
-  if (!run && fence_) return restore_after_mismatch(plan, run.error());
-  if (!run) return std::unexpected(run.error());
-  replayed_ = *run;
-  judge_corruption();
+}
+
+/// A replay that has ended at an upgrade or before a crash does not go on to serve.
+Result<void> StateMachine::prepare_to_serve(const ReplayPlan& plan, std::int64_t replay_ns) {
   // Until a snapshot follows a break, only these hashes keep the next replay from changing the results again.
   if (identity_.confirmed_break.last_batch > plan.start.position.index) LOCKSTEP_TRY(hash_log_->sync());
   if (replayed_.activation) return save_state(replayed_.final_state);
   if (halted_before_) return {};
-  make_snapshots(plan, env_.clock.steady_ns() - began_ns);
+
+  make_snapshots(plan, replay_ns);
   if (plan.needs_snapshot) execution_->snapshots()->require_snapshot(plan.start.position.index);
   // Until all members have saved the objects, only this process and the file of the kept ones can rebuild them.
   if (uses_kept_objects_) snapshots_->request_snapshot(/*saves_objects=*/true);
+
   if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
     log(LogLevel::info, "node", "the history has a break: {}", last.text());
   return open_actor_log();
@@ -394,7 +422,7 @@ void StateMachine::remember_start(const ReplayPlan& plan, const HashLogContent& 
 }
 
 cluster::Fence StateMachine::fence_for(const RebuildDifference& difference) const {
-  cluster::Fence fence{.batch = difference.batch, .cause = cluster::Fence::Cause::rebuild};
+  cluster::Fence fence{.batch = difference.batch, .cause = cluster::Fence::Cause::rebuild, .is_in_rebuild = true};
   const auto recorded = read_hash_log(env_.reactor().blocking_disk(), config_.data).value_or(HashLogContent{});
   for (const HashEntry& entry : recorded.entries) {
     const bool precedes_change = difference.seq == 0 || entry.last_seq < difference.seq;
@@ -512,8 +540,8 @@ Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(co
   return std::nullopt;
 }
 
-/// Handles a replay that differs from the hash log. Repeats startup from a later snapshot, or else as a fenced member.
-Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error& difference) {
+/// Handles a replay that differs from the hash log. Moves the plan to a later snapshot, or else fences the member.
+Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& difference) {
   if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
     log(LogLevel::error, "node",
         "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
@@ -533,8 +561,7 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
     // The corruption explains the difference, and no client has seen it.
     if (memory_faults_.suspect_type && memory_faults_.host_faults == 0 && !has_served_other_results_)
       fence_->next = cluster::Fence::Next::fetch;
-    LOCKSTEP_TRY(
-        cluster::append_marker(env_.disk(), config_.data, cluster::fence_line(*fence_) + difference.message + "\n"));
+    LOCKSTEP_TRY(cluster::store_fence(env_.disk(), config_.data, *fence_, difference.message));
   } else {
     judge_corruption();
     return fail(
@@ -544,6 +571,10 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
             "restore that. Otherwise run: {2} recover unfence --data {0}",
             config_.data, difference.message, program_invocation_name));
   }
+  return {};
+}
+
+void StateMachine::release_state() {
   // These two read crash_markers_, which restore() replaces.
   watchdog_.reset();
   data_limit_.reset();
@@ -551,7 +582,6 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
   hash_log_.reset();
   recorders_.clear();
   execution_.reset();
-  return restore(plan);
 }
 
 /// Starts a member whose state has diverged. It replays and executes nothing, but loads its
@@ -589,7 +619,7 @@ Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const Histor
   cluster::Fence ordered = *fence_;
   ordered.next = next;
   ordered.confirmed_break = confirmed;
-  LOCKSTEP_TRY(cluster::append_marker(env_.reactor().blocking_disk(), config_.data, cluster::fence_line(ordered)));
+  LOCKSTEP_TRY(cluster::store_fence(env_.reactor().blocking_disk(), config_.data, ordered));
   has_unfence_order_.store(true, std::memory_order_relaxed);
   return {};
 }

@@ -21,7 +21,6 @@
 #include "journal/repair/skips.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_start.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/core/batch_timer.hpp"
 #include "runtime/crash/crash_record.hpp"
@@ -30,6 +29,7 @@
 #include "runtime/execution/execution.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/log/actor_log.hpp"
+#include "runtime/recovery/member_state.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "server/host/memory_monitor.hpp"
@@ -53,6 +53,7 @@ class StateMachine {
     JournalPosition journal_end;
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
+    std::uint64_t resumed_batch = 0;          ///< See cluster::MemberState.
     StartProgress progress;                   ///< Optional progress callback.
     /// True if the hard state does not list the state from which replay starts, so a snapshot is taken at once. An
     /// upgrade hands over such a state in memory.
@@ -106,6 +107,7 @@ class StateMachine {
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
+  [[nodiscard]] std::uint64_t resumed_batch() const { return resumed_batch_; }
   /// Returns the newest hashes whose results this member had sent to clients when it started, or zeros.
   [[nodiscard]] const Checkpoint& last_served() const { return last_served_; }
   /// Returns the newest checkpoint that was in the hash log before this start, or zeros.
@@ -163,7 +165,14 @@ class StateMachine {
   StateMachine(const NodeEnvironment& env, const HardState& identity, const Genesis& genesis)
       : env_(env), config_(env.config), identity_(identity), genesis_(genesis) {}
 
-  Result<void> restore(ReplayPlan& plan);
+  /// The outcome of restore(). After a mismatch, it has changed the plan or fenced the member.
+  enum class Restored { done, must_repeat };
+
+  Result<Restored> restore(ReplayPlan& plan);
+  Result<void> load_state(ReplayPlan& plan, Execution::Options options);
+  void log_skips() const;
+  Result<void> prepare_to_serve(const ReplayPlan& plan, std::int64_t replay_ns);
+  void release_state();
   void judge_corruption();
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   Result<void> open_crash_markers(const ReplayPlan& plan);
@@ -179,7 +188,7 @@ class StateMachine {
   void rebuild_objects(const ReplayPlan& plan, const Checkpoint& state);
   std::optional<Checkpoint> final_state(std::uint64_t durable_index);
   Result<void> check_rebuilds(std::uint64_t batch);
-  Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
+  Result<void> handle_mismatch(ReplayPlan& plan, const Error& difference);
   Result<std::optional<ReplayStart>> find_snapshot_after_mismatch(const ReplayPlan& plan);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void remember_start(const ReplayPlan& plan, const HashLogContent& recorded);
@@ -196,9 +205,10 @@ class StateMachine {
   std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
+  std::uint64_t resumed_batch_ = 0;
   Checkpoint last_served_;
   Checkpoint last_recorded_;
-  std::mutex order_mutex_;                      // Guards the marker file.
+  std::mutex order_mutex_;                      // Lets only one order through.
   std::atomic<bool> has_unfence_order_{false};  // Relaxed: it publishes no data.
   std::optional<Crash> halted_before_;
   SkipChoice skip_choice_;  // For that crash.

@@ -9,6 +9,7 @@
 #include "base/clock.hpp"
 #include "base/log.hpp"
 #include "journal/disk/directory_lock.hpp"
+#include "journal/disk/replace_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
@@ -23,6 +24,9 @@
 namespace lockstep::cluster {
 namespace {
 
+/// The name of the folders of ended fences, and of the report in each.
+constexpr const char* archive_name = "diverged";
+
 bool has_file(Disk& disk, const std::string& directory, const std::string& name) {
   const auto names = disk.list(directory);
   return names && std::ranges::find(*names, name) != names->end();
@@ -30,9 +34,9 @@ bool has_file(Disk& disk, const std::string& directory, const std::string& name)
 
 /// Chooses the folder in which to archive the diverged state. Reuses a folder that an interrupted unfence() left.
 std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_t batch) {
-  std::string folder = fmt::format("{}/{}-{}", directory, fence_marker_name, batch);
-  for (int again = 2; has_file(disk, folder, fence_marker_name); ++again)
-    folder = fmt::format("{}/{}-{}.{}", directory, fence_marker_name, batch, again);
+  std::string folder = fmt::format("{}/{}-{}", directory, archive_name, batch);
+  for (int again = 2; has_file(disk, folder, archive_name); ++again)
+    folder = fmt::format("{}/{}-{}.{}", directory, archive_name, batch, again);
   return folder;
 }
 
@@ -114,13 +118,13 @@ Result<void> load_fetched_state(Disk& disk, const std::string& directory, HardSt
   if (const auto stored = set_start_snapshot(disk, directory, hard_state, fence.fetched_batch); !stored) {
     log(LogLevel::warning, "cluster", "{}; fetching the leader's state again", stored.error().message);
     fence.next = Fence::Next::fetch;
-    return append_marker(disk, directory, fence_line(fence));
+    return store_fence(disk, directory, fence);
   }
   const std::uint64_t equal_batch = last_break.covers(fence.equal_batch) ? last_break.equal_batch : fence.equal_batch;
   log(LogLevel::info, "cluster", "{}: continuing from the leader's state at batch {}", directory, fence.fetched_batch);
   LOCKSTEP_TRY(
       archive_state(disk, directory, choose_folder(disk, directory, fence.batch), hard_state.value(), equal_batch));
-  return archive_marker(disk, directory, fence);
+  return end_fence(disk, directory);
 }
 
 Result<void> resume_own_state(Disk& disk, const std::string& directory, HardStateFile& hard_state, const Fence& fence,
@@ -133,7 +137,7 @@ Result<void> resume_own_state(Disk& disk, const std::string& directory, HardStat
       LOCKSTEP_TRY(archive_state(disk, directory, choose_folder(disk, directory, fence.batch), hard_state.value(),
                                  fence.equal_batch));
   }
-  return archive_marker(disk, directory, fence);
+  return end_fence(disk, directory);
 }
 
 Result<void> order_fetch(Disk& disk, const std::string& directory, const HardState& state, Fence fence) {
@@ -146,7 +150,7 @@ Result<void> order_fetch(Disk& disk, const std::string& directory, const HardSta
                             "those of the other members; start it, and {}",
                             directory, agreed_batch, unfence_advice));
   fence.next = Fence::Next::fetch;
-  return append_marker(disk, directory, fence_line(fence));
+  return store_fence(disk, directory, fence);
 }
 
 // A standalone node.
@@ -227,7 +231,10 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory, const Unfence
   LOCKSTEP_TRY(require_journal(disk, directory));
   auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));
+  const MemberState member = LOCKSTEP_TRY(read_member_state(disk, directory));
+  if (member.is_removed) return std::unexpected(removal_error(directory));
+
+  const std::optional<Fence>& fence = member.fence;
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, directory));
   if (record.vote.is_cast != 0)
     return fail(ErrorCode::usage,
@@ -254,25 +261,32 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory, const Unfence
   return unfenced;
 }
 
-Result<bool> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle) {
-  if (!has_file(disk, directory, fence_marker_name)) return false;
+Result<void> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle) {
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
-  const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));
-  if (!fence || fence->next == Fence::Next::wait || fence->next == Fence::Next::fetch) return false;
+  const std::optional<Fence> fence = LOCKSTEP_TRY(read_member_state(disk, directory)).fence;
+  const Fence::Next next = fence ? fence->next : Fence::Next::wait;
+
   auto hard_state = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
-  if (fence->next == Fence::Next::load)
-    LOCKSTEP_TRY(load_fetched_state(disk, directory, hard_state, *fence, saves_bundle));
-  else
-    LOCKSTEP_TRY(resume_own_state(disk, directory, hard_state, *fence, saves_bundle));
-  return true;
+  if (next == Fence::Next::load) return load_fetched_state(disk, directory, hard_state, *fence, saves_bundle);
+  if (next == Fence::Next::resume) return resume_own_state(disk, directory, hard_state, *fence, saves_bundle);
+  return {};  // Another process has completed the order.
 }
 
-Result<void> archive_marker(Disk& disk, const std::string& directory, const Fence& fence) {
+Result<void> end_fence(Disk& disk, const std::string& directory) {
+  const MemberState member = LOCKSTEP_TRY(read_member_state(disk, directory));
+  const Fence& fence = member.fence.value();
+
   const std::string folder = choose_folder(disk, directory, fence.batch);
+  const std::string report = fmt::format("this member {}\n{}\n", fence.text(), member.details);
   LOCKSTEP_TRY(disk.make_directory(folder));
-  LOCKSTEP_TRY(disk.rename(directory + "/" + fence_marker_name, folder + "/" + fence_marker_name));
+  LOCKSTEP_TRY(replace_file(disk, folder, archive_name, std::as_bytes(std::span(report))));
+
+  const std::uint64_t resumed_batch = fence.next == Fence::Next::resume ? fence.batch : 0;
+  LOCKSTEP_TRY(change_member_state(disk, directory, [&](MemberState& state) {
+    state = {.resumed_batch = std::max(state.resumed_batch, resumed_batch)};
+  }));
   log(LogLevel::info, "cluster", "{}: this member is no longer fenced; {} has the evidence", directory, folder);
-  return sync_both(disk, folder, directory);
+  return {};
 }
 
 }  // namespace lockstep::cluster

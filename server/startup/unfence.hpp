@@ -6,7 +6,7 @@
 ///
 ///     diverged-64/hashlog           the old hash log
 ///     diverged-64/snap-*.snp        the snapshots after the last equal hash
-///     diverged-64/diverged          a member's marker file. It is moved last, so an interrupted step is repeated.
+///     diverged-64/diverged          what the member found when it was fenced
 ///
 /// Blocking; single-threaded.
 
@@ -18,7 +18,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 
@@ -42,11 +42,11 @@ struct Unfenced {
 /// have the only copy of results that clients have seen.
 [[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory, const UnfenceOptions& options = {});
 
-/// Takes the step Fence::Next::load or Fence::Next::resume, if the marker file has one. Call before a member's
-/// recovery. Can be repeated after a crash. Returns true if it has taken a step.
-[[nodiscard]] Result<bool> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle);
+/// Takes the step Fence::Next::load or Fence::Next::resume. Call before a member's recovery. The fence ends last, so
+/// the next start repeats an interrupted step.
+[[nodiscard]] Result<void> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle);
 
-/// Ends a fence. The caller must hold the directory's lock.
-[[nodiscard]] Result<void> archive_marker(Disk& disk, const std::string& directory, const Fence& fence);
+/// Ends the member's fence. The caller must hold the directory's lock.
+[[nodiscard]] Result<void> end_fence(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep::cluster

@@ -7,9 +7,9 @@
 #include <set>
 #include <vector>
 
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/replicator.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/recovery/member_state.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "test_messages_generated.h"
@@ -421,8 +421,8 @@ class Campaign {
   }
   /// Marks a stopped member as fenced. It then tells its peers that clients have seen `served`.
   void fence(std::uint32_t member, const Checkpoint& served) {
-    const std::string line = cluster::fence_line({served.batch, served, cluster::Fence::Cause::leader});
-    change_disk(member, [&](Disk& disk) { return cluster::append_marker(disk, "/node", line); });
+    const cluster::Fence fence{served.batch, served, cluster::Fence::Cause::leader};
+    change_disk(member, [&](Disk& disk) { return cluster::store_fence(disk, "/node", fence); });
   }
   void confirm_skip(std::uint32_t member) {
     const InvocationId id = CrashFile::read(members_.at(member).disk(), "/node").value().crash.invocation.id;

@@ -36,8 +36,8 @@ class CrashIncidents {
     const std::span<const std::byte> transfer = linked_.new_transfer(group_, office, "note");
     const std::uint64_t request = decode<regions::Transfer>(transfer.data()).to();
     fragile_hosts_[request] = kind == Kind::request ? every_host : choose_hosts();
-    REQUIRE(client_.send(wire::FrameKind::request, ref<Office>(office).address(), message_id<regions::Transfer>,
-                         transfer));
+    REQUIRE(
+        client_.send(wire::FrameKind::request, ref<Office>(office).address(), message_id<regions::Transfer>, transfer));
   }
 
   void step() {

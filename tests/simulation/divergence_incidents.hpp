@@ -281,8 +281,8 @@ class DivergenceIncidents {
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
       if (members_.is_retired(i)) continue;
       if (!members_.is_up(i) || !members_.status(i) || members_.may_fail(i)) return false;
-      const auto fence = cluster::read_fence(members_.at(i).disk(), "/node");
-      if (!fence || fence->has_value()) return false;
+      const auto state = cluster::read_member_state(members_.at(i).disk(), "/node");
+      if (!state || state->fence || state->is_removed) return false;
     }
     return true;
   }

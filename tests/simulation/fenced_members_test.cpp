@@ -9,8 +9,8 @@
 #include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
+#include "runtime/recovery/member_state.hpp"
 #include "server/startup/unfence.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 #include "tests/simulation/cluster_checks.hpp"
@@ -187,7 +187,7 @@ TEST_CASE("a member whose state still differs after `recover unfence` is taken o
   cluster.bias[wrong] = 0;
   const std::uint64_t batch = cluster.plan().fenced.at(0).fenced_batch;
   cluster.unfence_next();
-  CHECK(cluster::read_fence(cluster.members.at(wrong).disk(), fmt::format("/node/diverged-{}", batch)).value());
+  CHECK_FALSE(cluster.members.at(wrong).disk().bytes(fmt::format("/node/diverged-{}/diverged", batch)).empty());
   CHECK_FALSE(cluster.is_fenced(wrong));
   cluster.check_convergence_and_hashes();
 }
@@ -451,7 +451,7 @@ TEST_CASE("`recover unfence` is crash-safe and can be retried") {
   whole.watch_lock("/node");
   REQUIRE(cluster::complete_unfence(whole, "/node", false));
   CHECK(whole.lock_was_held());
-  CHECK_FALSE(cluster::read_fence(whole, "/node").value());
+  CHECK_FALSE(must(cluster::read_member_state(whole, "/node")).fence);
   const auto right = must(read_hash_log(whole, "/node"));
   std::uint64_t again = 0;
   for (std::uint64_t at = 1; at <= whole.operations(); ++at) {
@@ -460,7 +460,7 @@ TEST_CASE("`recover unfence` is crash-safe and can be retried") {
     disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
     (void)cluster::complete_unfence(disk, "/node", false);
     MemoryDisk after = disk.after_power_cut(at);
-    const auto fence = must(cluster::read_fence(after, "/node"));
+    const auto fence = must(cluster::read_member_state(after, "/node")).fence;
     if (fence) {
       ++again;
       REQUIRE(cluster::complete_unfence(after, "/node", false));

@@ -14,10 +14,10 @@
 #include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/core/releases.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/recovery/member_state.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
@@ -303,7 +303,8 @@ bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
 void SimulatedMembers::reopen(std::uint32_t member) {
   const bool needs_full_scan = at(member).node().needs_full_scan();
   const bool has_diverged =
-      !at(member).node().is_fenced() && cluster::read_fence(at(member).disk(), "/node").value_or(std::nullopt);
+      !at(member).node().is_fenced() &&
+      cluster::read_member_state(at(member).disk(), "/node").value_or(cluster::MemberState()).fence;
   if (has_diverged || at(member).node().memory_faults().suspect_type) {
     // The member may save its state, or the hashes of what it has answered.
     stall_disk(member, false);
@@ -340,7 +341,13 @@ Result<void> SimulatedMembers::switch_release(std::uint32_t member) {
 Result<UpgradeMessage> SimulatedMembers::migrate(std::uint32_t member, const MigrationTask& task) {
   if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));
   const Application& next = *releases_.at(task.release);
-  const auto run = [&] { return run_migration_task(next, at(member).config(), at(member).disk(), clock_, task); };
+  const auto run = [&] {
+    // A migration runs in a child process, so no fault of its handlers ends the node.
+    const std::optional<std::uint32_t> polled = std::exchange(running_, std::nullopt);
+    auto report = run_migration_task(next, at(member).config(), at(member).disk(), clock_, task);
+    running_ = polled;
+    return report;
+  };
   if (!task.is_final()) return run();
   const SnapshotContents frozen = task.state->view().value().contents();
   UpgradeMessage report = LOCKSTEP_TRY(run());

@@ -9,6 +9,7 @@
 #include <map>
 #include <optional>
 #include <span>
+#include <sstream>
 #include <tuple>
 #include <utility>
 
@@ -20,10 +21,10 @@
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/source_finder.hpp"
+#include "runtime/recovery/member_state.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -490,6 +491,14 @@ Fault corrupt_journal_fault(const JournalInfo& journal, const std::string& data)
   return fault;
 }
 
+/// Returns what a fenced member has found, on one line.
+std::string details_of(const cluster::MemberState& member) {
+  std::string text;
+  std::istringstream lines(member.details);
+  for (std::string line; std::getline(lines >> std::ws, line);) text += "; " + line;
+  return text;
+}
+
 }  // namespace
 
 std::vector<Fault> diagnose(const ClusterReport& cluster, const std::vector<std::string>& admins) {
@@ -511,31 +520,34 @@ std::vector<std::string> remark_on(const ClusterReport& cluster, const std::vect
   return notes;
 }
 
-Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data) {
+Result<DirectoryDiagnosis> diagnose_directory(Disk& disk, const std::string& data) {
   if (const Result<void> found = require_journal(disk, data); !found)
     return fail(found.error().code, found.error().message +
                                         "; if the data is lost, replace a member, or restore a "
                                         "standalone node from its backup");
 
+  const JournalInfo journal = LOCKSTEP_TRY(inspect_journal(disk, data, InspectDepth::state));
+  StartFacts facts = LOCKSTEP_TRY(read_start_facts(disk, data, journal.hard_state.last_build.id));
+  facts.is_configured_as_member = facts.is_member;
+  facts.journal = {.has_gaps = !journal.valid()};
+
   std::vector<Fault> faults;
-  const auto fence = cluster::read_fence(disk, data);
-  if (!fence && fence.error().code != ErrorCode::incompatible) return std::unexpected(fence.error());
-  if (!fence)
+  const cluster::MemberState& member = facts.member;
+  if (member.is_removed)
     faults.push_back({"not_a_member",
-                      fence.error().message,
+                      cluster::removal_error(data).message,
                       {"to use this host again, add it with a new ID and an empty directory"},
                       risk_of(Condition::not_a_member)});
-  if (fence && *fence)
+  if (member.fence && !member.is_removed)
     faults.push_back({"fenced",
-                      "the member is fenced: it " + (*fence)->text(),
+                      "the member is fenced: it " + member.fence->text() + details_of(member),
                       {"start it, and run: " + admin_command("recover", {"HOST:PORT"})},
                       "the state that clients saw, if you erase this directory; it may have the only copy"});
 
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, data));
   const Crash& crash = record.crash;
   if (crash.halts() && !is_skipped(disk, data, crash)) {
-    const bool is_member = LOCKSTEP_TRY(load_hard_state(disk, data)).is_member();
-    Skip skip = is_member ? Skip{crash.invocation.id} : choose_stored_skip(disk, data, crash);
+    Skip skip = facts.is_member ? Skip{crash.invocation.id} : choose_stored_skip(disk, data, crash);
     if (crash.invocation.id.batch < record.first_unseen) skip.narrow();
     const std::string id = crash.invocation.id.text();
     faults.push_back({"halted",
@@ -548,7 +560,6 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
                       risk_of(Condition::halted)});
   }
 
-  const JournalInfo journal = LOCKSTEP_TRY(inspect_journal(disk, data, InspectDepth::state));
   if (const std::string copy = find_unmatched_copy(disk, data, journal.hard_state); !copy.empty())
     faults.push_back(
         {"diverged",
@@ -556,7 +567,7 @@ Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& dat
          {"test the host's memory", "list the results that may differ: " + next_command("recover unfence", data)},
          "with --confirm, the results that clients saw"});
   if (!journal.valid()) faults.push_back(corrupt_journal_fault(journal, data));
-  return faults;
+  return DirectoryDiagnosis{std::move(faults), plan_start(facts)};
 }
 
 }  // namespace lockstep

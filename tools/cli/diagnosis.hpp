@@ -8,6 +8,7 @@
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
+#include "runtime/recovery/start_plan.hpp"
 #include "tools/cli/cluster_status.hpp"
 
 namespace lockstep {
@@ -27,7 +28,12 @@ struct Fault {
 /// Returns one sentence for each condition that is no fault, with its remedy if it has one.
 [[nodiscard]] std::vector<std::string> remark_on(const ClusterReport& cluster, const std::vector<std::string>& admins);
 
-/// Returns the faults that the files of a node show. Reads the whole journal. Fails if `data` is no data directory.
-[[nodiscard]] Result<std::vector<Fault>> diagnose_directory(Disk& disk, const std::string& data);
+struct DirectoryDiagnosis {
+  std::vector<Fault> faults;
+  StartPlan plan;  ///< Of a start with the same build and settings as the last one.
+};
+
+/// Returns what the files of a node show. Reads the whole journal. Fails if `data` is no data directory.
+[[nodiscard]] Result<DirectoryDiagnosis> diagnose_directory(Disk& disk, const std::string& data);
 
 }  // namespace lockstep

@@ -32,8 +32,9 @@ struct RecoverOptions {
 struct RecoverReport {
   std::vector<Fault> faults;
   std::vector<std::string> notes = {};
-  bool is_settled = true;  ///< The cluster serves, or nothing is known against the directory.
-  bool has_alert = false;  ///< A member has a condition that raises an alert.
+  bool is_settled = true;              ///< The cluster serves, or nothing is known against the directory.
+  bool has_alert = false;              ///< A member has a condition that raises an alert.
+  std::optional<StartPlan> plan = {};  ///< Of a directory.
 };
 
 Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
@@ -61,7 +62,8 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
 
 Result<RecoverReport> examine_directory(const std::string& data) {
   PosixDisk disk;
-  RecoverReport found{LOCKSTEP_TRY(diagnose_directory(disk, data))};
+  DirectoryDiagnosis diagnosis = LOCKSTEP_TRY(diagnose_directory(disk, data));
+  RecoverReport found{.faults = std::move(diagnosis.faults), .plan = diagnosis.plan};
   if (found.faults.empty())
     found.notes.push_back(
         "the files show no fault; if the node exits with status 1, its replay differs, so run with your "
@@ -79,6 +81,7 @@ void print_recover_text(const RecoverReport& found) {
       fmt::print("{:<9}{}\n", &remedy == &fault.remedies.front() ? "remedy" : "", escape_controls(remedy));
     fmt::print("at risk  {}\n\n", fault.risk);
   }
+  if (found.plan) fmt::print("plan     the next start {}\n", found.plan->text);
   for (const std::string& note : found.notes) fmt::print("note     {}\n", escape_controls(note));
   if (found.faults.empty() && found.is_settled)
     fmt::print("OK: {}\n", found.has_alert ? "the cluster serves, but see the notes" : "nothing needs an operator");
@@ -92,7 +95,10 @@ void print_recover_json(const RecoverReport& found) {
                       {"blockers", fault.blockers},
                       {"remedies", fault.remedies},
                       {"risk", fault.risk}});
-  print_json_line({{"schema", "lockstep.recover/1"}, {"faults", faults}, {"notes", found.notes}});
+
+  nlohmann::json page{{"schema", "lockstep.recover/1"}, {"faults", faults}, {"notes", found.notes}};
+  if (found.plan) page["plan"] = {{"step", found.plan->name}, {"description", found.plan->text}};
+  print_json_line(page);
 }
 
 Result<ExitCode> recover_command(const RecoverOptions& options) {

@@ -118,16 +118,16 @@ void DivergenceMonitor::note_served(const Checkpoint& served) {
 
 // Leaving the service.
 
-/// Writes the marker file. Returns false if that has failed the node.
-bool DivergenceMonitor::store_fence(const Fence& fence, const std::string& details) {
-  if (auto written = append_marker(context_.disk, context_.directory, fence_line(fence) + details); !written) {
-    context_.state.fail_with({written.error().code, fmt::format("this member {}, and cannot write the marker file: {}",
+/// Returns false if the write has failed the node.
+bool DivergenceMonitor::record_fence(const Fence& fence, const std::string& details) {
+  if (auto written = store_fence(context_.disk, context_.directory, fence, details); !written) {
+    context_.state.fail_with({written.error().code, fmt::format("this member {}, and cannot record that: {}",
                                                                 fence.text(), written.error().message)});
     return false;
   }
+
   log(LogLevel::error, "cluster",
-      "this member {}, and is fenced: it stores the log and votes, but does not execute (details in {}/{}):\n{}",
-      fence.text(), context_.directory, fence_marker_name, details);
+      "this member {}, and is fenced: it stores the log and votes, but does not execute:\n{}", fence.text(), details);
   return true;
 }
 
@@ -139,7 +139,7 @@ void DivergenceMonitor::leave_at_once(const LocalDivergence& found) {
          fmt::format("{0}: {1}. No client has seen the wrong object. Start the node again; if it still diverges, run: "
                      "{2} recover unfence --data {0}",
                      context_.directory, found.details, program_invocation_name)});
-  if (!store_fence(found.fence, found.details + "\n")) return;
+  if (!record_fence(found.fence, found.details)) return;
   fence_ = found.fence;
   is_fenced_ = true;
   context_.engine.may_lead(false);
@@ -153,7 +153,7 @@ void DivergenceMonitor::begin_fence(Fence fence, consensus::NodeId peer) {
   if (listener_) listener_({fence.batch, fence.equal_batch, peer, false});
   if (const std::uint64_t snapshot = context_.writer.hard_state().snapshot_index; snapshot < fence.batch)
     fence.equal_batch = std::max(fence.equal_batch, snapshot);
-  if (!store_fence(fence, context_.agreement.describe(fence.batch))) return;
+  if (!record_fence(fence, context_.agreement.describe(fence.batch))) return;
   // If the effects differ, rule 2 leaves no member to take over.
   const auto own = options_.find_own(fence.batch);
   must_transfer_ = own && fence.expected && own->effects == fence.expected->effects;

@@ -22,9 +22,9 @@
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/skip_agreement.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 
@@ -103,7 +103,7 @@ class DivergenceMonitor {
   void note_served(const Checkpoint& served);
   void begin_fence(Fence fence, consensus::NodeId peer);
   void leave_at_once(const LocalDivergence& found);
-  [[nodiscard]] bool store_fence(const Fence& fence, const std::string& details);
+  [[nodiscard]] bool record_fence(const Fence& fence, const std::string& details);
   void stop_serving();
   void reopen_fenced();
   void append_break();

@@ -11,12 +11,12 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/append_record.hpp"
 #include "journal/write/recovery.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 
@@ -25,7 +25,8 @@ namespace {
 /// Checks that this data directory can become the cluster's only member. Changes nothing on disk.
 Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const std::string& directory = request.directory;
-  LOCKSTEP_TRY(read_fence(disk, directory));  // Fails if the member was removed. A fenced member stays fenced.
+  // A fenced member stays fenced.
+  if (LOCKSTEP_TRY(read_member_state(disk, directory)).is_removed) return std::unexpected(removal_error(directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (!state.is_member())
     return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));

@@ -7,10 +7,10 @@
 #include "journal/read/reader.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/append_record.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::force_reconfigure_test {
 
@@ -86,7 +86,7 @@ TEST_CASE("force_reconfigure rejects an ineligible directory and leaves it uncha
   }
   SUBCASE("removed member") {
     make_member(disk, 1);
-    REQUIRE(append_marker(disk, directory, "by batch 2", removal_name));
+    std::ignore = note_removal(disk, directory, 1, 2, 3);
     CHECK(rejection_of(disk, {}) == ErrorCode::incompatible);
   }
   CHECK(log_of(disk).state.entries.size() == 2);
@@ -95,9 +95,9 @@ TEST_CASE("force_reconfigure rejects an ineligible directory and leaves it uncha
 TEST_CASE("a fenced member can become the only member, and stays fenced") {
   MemoryDisk disk;
   make_member(disk, 1);
-  REQUIRE(append_marker(disk, directory, fence_line({2, {}})));
+  REQUIRE(store_fence(disk, directory, {2}));
   CHECK(force_reconfigure(disk, {.directory = directory}, nullptr));
-  CHECK(read_fence(disk, directory).value());
+  CHECK(read_member_state(disk, directory).value().fence);
 }
 
 TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be missing") {

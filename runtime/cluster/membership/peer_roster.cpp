@@ -6,8 +6,8 @@
 #include <vector>
 
 #include "base/log.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

@@ -12,7 +12,7 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

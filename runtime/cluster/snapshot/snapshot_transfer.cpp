@@ -253,7 +253,7 @@ bool SnapshotTransfer::adopt_state(std::uint64_t index) {
   const std::string& directory = context_.directory;
   auto stored = context_.disk.rename(directory + "/" + install_snapshot_name, directory + "/" + snapshot_name(index));
   if (stored) stored = context_.disk.sync_directory(directory);
-  if (stored) stored = append_marker(context_.disk, directory, fence_line(fence));
+  if (stored) stored = store_fence(context_.disk, directory, fence);
   if (stored)
     context_.state.request_reopening();
   else

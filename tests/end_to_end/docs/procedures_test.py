@@ -109,7 +109,7 @@ def found_beside_a_running_cluster(cluster):
         cluster.restart(leader := cluster.leader(among=(1, 2)), cluster.overrides[leader])
     cluster.leader(among=(1, 2))
     cluster.kill(0)
-    assert not any(os.path.exists(cluster.data(i) + "/removed") for i in (1, 2))
+    assert not any(os.path.exists(cluster.data(i) + "/member") for i in (1, 2))
     shutil.rmtree(data)
     shutil.move(data + "-kept", data)
     cluster.start(0)

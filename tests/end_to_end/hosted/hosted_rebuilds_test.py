@@ -178,7 +178,7 @@ def leader(cluster):
 def wait_fenced(cluster, *hosts):
     cluster.wait("the members are fenced", lambda: all("fenced" in cluster.nodes[i].try_status() for i in hosts))
     for i in hosts:
-        assert "hosted.Cache/1.memory differs" in Path(cluster.data(i), "diverged").read_text()
+        assert "hosted.Cache/1.memory differs" in run(lockstep, "recover", "--data", cluster.data(i), status=5)
 
 
 def test_a_fenced_member_returns_with_the_leaders_object(cluster):
@@ -190,11 +190,11 @@ def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     wait_fenced(cluster, follower)
     paths = cluster.data(cluster.leader()), cluster.data(follower)
     fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
-    marker = Path(paths[1], "diverged")
-    original = marker.read_text()
-    marker.write_text(original.replace("cause rebuild", "cause replay"))  # As after a difference in the first replay.
-    fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
-    marker.write_text(original)
+    assert "the next start stays fenced" in run(lockstep, "recover", "--data", paths[1], status=5)
+    marker = Path(paths[1], "diverged")  # As version 0.6.0 writes it after a difference in the first replay.
+    marker.write_text("fenced at batch 9; cause replay; next wait\nthe rebuild of the hosted object A differs\n")
+    fails(1, ["On B", "the hosted object A differs"], program, "replay", "bisect", *paths)
+    marker.unlink()
     assert ask(leader(cluster), "Grow", kib=1) == 6
     assert "has the state that clients saw" in run(lockstep, "recover", "unfence", "--admin", *cluster.admins())
     assert ask(leader(cluster), "Grow", kib=1) == 7

@@ -80,7 +80,6 @@ runtime_cold_sources = files(
   'cluster/repair/journal_repair.cpp',
   'cluster/repair/repair_responder.cpp',
   'cluster/saved_entries.cpp',
-  'cluster/skip_agreement.cpp',
   'cluster/snapshot/snapshot_fetch.cpp',
   'cluster/snapshot/snapshot_frames.cpp',
   'cluster/snapshot/snapshot_manifest.cpp',
@@ -94,9 +93,11 @@ runtime_cold_sources = files(
   'core/handler_list.cpp',
   'core/placement.cpp',
   'core/upgrade_record.cpp',
+  'recovery/judge.cpp',
   'recovery/member_state.cpp',
   'recovery/old_markers.cpp',
   'recovery/start_plan.cpp',
+  'recovery/verdicts.cpp',
   'crash/backtrace.cpp',
   'crash/bans.cpp',
   'crash/crash_handler.cpp',
@@ -189,6 +190,7 @@ runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_d
 # Each of these three lists is a unit.
 runtime_cluster_tests = files(
   'cluster/divergence/checkpoint_agreement_test.cpp',
+  'recovery/judge_test.cpp',
   'recovery/member_state_test.cpp',
   'recovery/start_plan_test.cpp',
   'cluster/member_metrics_test.cpp',

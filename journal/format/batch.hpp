@@ -138,12 +138,12 @@ class RecordCursor {
 }
 
 /// Returns true for record kinds that, when alone in a batch, run no handler at all, not even for timers or deferred
-/// messages. They are a new leader's no-op, a checkpoint and the steps of an upgrade. Such a batch has schema
+/// messages. They are a new leader's no-op, a checkpoint, a retry and the steps of an upgrade. Such a batch has schema
 /// id 0, because any release of the program can write it.
 [[nodiscard]] constexpr bool is_quiet(RecordKind only_record) {
   using enum RecordKind;
   return only_record == no_op || only_record == checkpoint || only_record == freeze || only_record == activate ||
-         only_record == abandon;
+         only_record == abandon || only_record == retry;
 }
 [[nodiscard, gnu::always_inline]] inline bool is_quiet(const BatchView& batch) {
   if (batch.header->schema_id != 0 || batch.header->record_count != 1) return false;
@@ -154,6 +154,12 @@ class RecordCursor {
 /// Returns true if the batch's only record is a skip record.
 [[nodiscard]] inline bool is_skip(const BatchView& batch) {
   return is_only(batch, RecordKind::skip);
+}
+/// Returns true if the batch's only record is a skip or a retry.
+[[nodiscard]] inline bool is_verdict(const BatchView& batch) {
+  if (batch.header->record_count != 1) return false;
+  const auto record = RecordCursor(batch.payload).next();
+  return record && (record->header->kind == RecordKind::skip || record->header->kind == RecordKind::retry);
 }
 /// Returns nullopt unless the record, or the batch's only record, is a valid skip record.
 [[nodiscard]] std::optional<Skip> skipped_by(const RecordView& record);

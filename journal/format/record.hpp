@@ -51,6 +51,7 @@ enum class RecordKind : std::uint8_t {
   unblock = 18,  ///< An operator admits a principal again.
   compact = 19,  ///< An operator has the actor in the header compacted (payload: a u64 that identifies the command).
   dismiss = 20,  ///< An operator has seen the lost messages up to an invocation (payload: InvocationId).
+  retry = 21,    ///< The members that wait after a crash may run its batch again. Alone in its batch (payload: none).
 };
 
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.

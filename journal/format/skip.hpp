@@ -164,6 +164,13 @@ struct Skip {
     if (!is_of_saves()) stated_scope = SkipScope::invocation;
   }
 
+  /// Returns the skip as far as it can reach in a log whose batches from `first_unseen` to `last_index` are unseen.
+  [[nodiscard]] Skip within(std::uint64_t first_unseen, std::uint64_t last_index) const {
+    Skip fitted = *this;
+    invocation.batch >= first_unseen ? fitted.extend_to(last_index) : fitted.narrow();
+    return fitted;
+  }
+
   [[nodiscard]] bool is_valid() const {
     return invocation.is_valid() && invocation.batch <= end_batch() && stated_scope <= SkipScope::saves;
   }

@@ -24,12 +24,16 @@ std::string skip_file_name(const Skip& skip) {
   return fmt::format("{}{}-{:016x}", skip_file_prefix, skip.invocation.text(), xxh3_64(skip.bytes()));
 }
 
+bool is_skip_file(const std::string& name) {
+  return name.starts_with(skip_file_prefix) && !name.ends_with(".tmp");
+}
+
 /// Returns the content of each `skip-*` file, by path. lockstep 0.2 wrote empty files, named after the invocation.
 Result<std::map<std::string, Skip>> read_skip_files(Disk& disk, const std::string& directory) {
   std::map<std::string, Skip> skips;
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   for (const std::string& name : names) {
-    if (!name.starts_with(skip_file_prefix) || name.ends_with(".tmp")) continue;
+    if (!is_skip_file(name)) continue;
     const std::string path = directory + "/" + name;
     if (const auto id = InvocationId::parse(std::string_view(name).substr(skip_file_prefix.size()))) {
       skips[path] = {*id};
@@ -54,14 +58,6 @@ Result<std::optional<Digest>> find_chain(Disk& disk, const std::string& director
   auto from_index = LOCKSTEP_TRY(JournalReader::open(disk, directory, index));
   const auto batch = LOCKSTEP_TRY(from_index.next());
   return batch && batch->header->index == index ? std::optional(batch->header->chain) : std::nullopt;
-}
-
-Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, std::uint64_t from_index) {
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
-  for (;;) {
-    const auto batch = LOCKSTEP_TRY(reader.next());
-    if (!batch) return reader.position().index;
-  }
 }
 
 /// Returns the last batch that has a recorded state hash, or 0.
@@ -93,13 +89,7 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 }  // namespace
 
 void Skips::note_record(const Skip& skip, std::uint64_t index) {
-  // Two members that cannot reach each other may have confirmed different skips of one crash. Clients may have the
-  // results of the recorded one, so the other must stay out of the journal.
-  const auto is_superseded = [&](const Skip& other) {
-    return other == skip || (skip.is_by_operator() && other.is_by_operator() && other.invocation == skip.invocation &&
-                             other.delivery == skip.delivery);
-  };
-  std::erase_if(unrecorded, is_superseded);
+  std::erase(unrecorded, skip);
   if (skip.is_by_operator()) record_batches.emplace(std::pair(skip.invocation, skip.delivery), index);
 }
 
@@ -134,11 +124,13 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
     std::ranges::copy_if(start_hints_of(oldest.hard_state()).recorded_skips.unbanned,
                          std::back_inserter(skips.unbanned), &InvocationId::is_valid);
   if (!force_scan && skips.all.empty() && (oldest.hard_state().flags & hard_state_has_skips) == 0) return skips;
+
+  std::map<std::uint64_t, Skip> records;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
-    for (RecordCursor records(batch->payload); const auto record = records.next();)
+    for (RecordCursor cursor(batch->payload); const auto record = cursor.next();)
       if (const auto id = unbanned_by(*record)) skips.unbanned.push_back(*id);
     if (!is_skip(*batch)) continue;
     const auto skip = skipped_by(*batch);
@@ -146,11 +138,48 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
       return fail(ErrorCode::incompatible,
                   fmt::format("{}: the skip record at seq {} has an unsupported format; use the version that wrote it",
                               directory, batch->header->first_seq));
-    if (std::ranges::count(skips.all, *skip) == 0) skips.all.push_back(*skip);
-    skips.note_record(*skip, batch->header->index);
+    records[batch->header->index] = *skip;
+  }
+
+  for (const auto& [index, skip] : records) {
+    const bool has_file = std::ranges::count(skips.all, skip) != 0;
+    // A later leader may still replace a record that has not committed.
+    if (!has_file && oldest.hard_state().is_member() && index > reader.commit_index()) continue;
+    if (!has_file) skips.all.push_back(skip);
+    skips.note_record(skip, index);
   }
   std::ranges::sort(skips.all, {}, [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(skip.bytes())); });
   return skips;
+}
+
+Result<std::vector<CommittedVerdict>> read_verdicts(Disk& disk, const std::string& directory, std::uint64_t after,
+                                                    std::uint64_t last) {
+  std::vector<CommittedVerdict> verdicts;
+  after = std::max(after, LOCKSTEP_TRY(JournalReader::open(disk, directory, 0)).position().index);
+  if (after >= last) return verdicts;
+
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, after + 1));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch || batch->header->index > last) return verdicts;
+    if (is_verdict(*batch)) verdicts.push_back({batch->header->index, skipped_by(*batch)});
+  }
+}
+
+Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, std::uint64_t from_index) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return reader.position().index;
+  }
+}
+
+Result<std::uint64_t> hash_skip_files(Disk& disk, const std::string& directory) {
+  std::uint64_t hash = 0;
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  for (const std::string& name : names)
+    if (is_skip_file(name)) hash ^= xxh3_64(std::as_bytes(std::span(name)));
+  return hash;
 }
 
 Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip) {
@@ -192,7 +221,7 @@ Result<Skip> skip_offline(Disk& disk, const std::string& directory, const Invoca
     return fail(ErrorCode::usage, fmt::format("{}: invocation {} was executed before the snapshot from which the node "
                                               "starts; to remove its results, use `restore --without`",
                                               directory, id.text()));
-  // Members may halt at different invocations, but must store the same skip.
+  // Members may halt at different invocations.
   if (!state.is_member() && evidence.halted_at && evidence.halted_at != id)
     return fail(ErrorCode::usage, fmt::format("{}: no crash is recorded for invocation {}; the node has halted at {}",
                                               directory, id.text(), evidence.halted_at->text()));
@@ -200,8 +229,9 @@ Result<Skip> skip_offline(Disk& disk, const std::string& directory, const Invoca
   const Result<void> unseen = require_unseen(disk, directory, state, id, evidence);
   if (!unseen && !is_confirmed) return std::unexpected(unseen.error());
 
-  // Members must store the same skip, and only its ID is common to them.
-  Skip skip = has_proposal && !state.is_member() ? evidence.proposal : Skip{id, *chain};
+  if (state.is_member()) return Skip{id, *chain};
+
+  Skip skip = has_proposal ? evidence.proposal : Skip{id, *chain};
   if (unseen) {
     skip.extend_to(LOCKSTEP_TRY(find_last_batch(disk, directory, id.batch)));
   } else {

@@ -4,8 +4,9 @@
 /// Reads and stores skips (journal/format/skip.hpp). A skip record follows the batches that it affects, so a replay
 /// must scan for skip records before it executes anything. A hard state flag avoids this scan if the journal has none.
 ///
-/// A node must get past the crash before it can lead and append the record. Each node therefore first stores the skip
-/// in a file, such as `skip-812.5.1-9f3c01ab5d2e7740`, whose name ends with a hash of its content.
+/// A member also keeps a copy of each committed skip in a file, such as `skip-812.5.1-9f3c01ab5d2e7740`, whose name
+/// ends with a hash of its content. A slice or a lagging member may lack the record. A standalone node stores the file
+/// first.
 ///
 /// All functions are stateless and blocking.
 
@@ -36,12 +37,28 @@ struct Skips {
   void note_record(const Skip& skip, std::uint64_t index);
 };
 
+/// A skip record or a retry record.
+struct CommittedVerdict {
+  std::uint64_t batch = 0;
+  std::optional<Skip> skip = {};
+};
+
+/// Returns the verdicts that the journal still has after batch `after`, up to the committed batch `last`.
+[[nodiscard]] Result<std::vector<CommittedVerdict>> read_verdicts(Disk& disk, const std::string& directory,
+                                                                  std::uint64_t after, std::uint64_t last);
+
+/// Returns the end of the journal, which is read from batch `from_index` on.
+[[nodiscard]] Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, std::uint64_t from_index);
+
+/// Returns a hash of the names of the `skip-*` files, which is 0 if there are none.
+[[nodiscard]] Result<std::uint64_t> hash_skip_files(Disk& disk, const std::string& directory);
+
 /// Returns nullopt unless the record is a valid unban record.
 [[nodiscard]] std::optional<InvocationId> unbanned_by(const RecordView& record);
 
-/// Returns the skips of a data directory. `force_scan` scans the journal even if the hard state records no skips. Set
-/// `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips. The scan
-/// starts at batch `from_index`, which must not follow first_skipped_batch().
+/// Returns the committed skips of a data directory. `force_scan` scans the journal even if the hard state records no
+/// skips. Set `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips.
+/// The scan starts at batch `from_index`, which must not follow first_skipped_batch().
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false,
                                        std::uint64_t from_index = 0);
 
@@ -65,7 +82,8 @@ struct CrashEvidence {
 
 /// Stores an operator's skip in the directory of a stopped node, and returns it. The node should be standalone, have
 /// halted at `id`, and have released nothing of its batch. Otherwise the skip needs `is_confirmed`, covers only the
-/// invocation, and deletes the recorded hashes that it changes.
+/// invocation, and deletes the recorded hashes that it changes. A member stores nothing, because its cluster must
+/// commit the skip first (CrashFile::order_skip()).
 [[nodiscard]] Result<Skip> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
                                         const CrashEvidence& evidence, bool is_confirmed = false);
 

@@ -86,22 +86,6 @@ TEST_CASE("a skip stored as a file takes effect at once and is listed as unrecor
   CHECK(read_skips(disk, "/j")->unrecorded.empty());
 }
 
-TEST_CASE("a confirmed skip stays out of a journal that has another one for its crash") {
-  const Skip own{.invocation = first_in(9),
-                 .last_batch = 40,
-                 .delivery = 5,
-                 .stated_scope = SkipScope::requests,
-                 .has_operator = 1};
-  Skip of_other_crash = own;
-  of_other_crash.delivery = 7;
-  Skip recorded = own;
-  recorded.last_batch = 20;
-
-  Skips skips{.unrecorded = {own, of_other_crash}};
-  skips.note_record(recorded, 21);
-  CHECK(skips.unrecorded == std::vector{of_other_crash});
-}
-
 TEST_CASE("skipping a message in a cluster member's journal needs a confirmation") {
   MemoryDisk disk;
   write_ten_batches(disk);
@@ -115,6 +99,7 @@ TEST_CASE("skipping a message in a cluster member's journal needs a confirmation
   check_error(skip_offline(disk, "/j", first_in(1), {first_in(1), 1}), ErrorCode::usage, "member 1 of a cluster");
   CHECK(disk.has_files_of(before));
   CHECK(skip_offline(disk, "/j", first_in(1), {}, true));
+  CHECK(read_skips(disk, "/j")->all.empty());  // The cluster has yet to commit it.
 }
 
 TEST_CASE("skipping a message whose batch may have been seen needs a confirmation") {

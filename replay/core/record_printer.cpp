@@ -65,6 +65,8 @@ std::string kind_name(RecordKind kind) {
       return "session_close";
     case RecordKind::skip:
       return "skip";
+    case RecordKind::retry:
+      return "retry";
     case RecordKind::no_op:
       return "barrier";  // Scripts compare this name in JSON output.
     case RecordKind::membership:
@@ -265,10 +267,11 @@ Result<void> RecordPrinter::check_filter() const {
                                                 similar_names(name, {field_names_.begin(), field_names_.end()})));
   std::map<std::string, std::string> types = types_;
   for (const RecordKind kind :
-       {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
-        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
-        RecordKind::lookup, RecordKind::resolve, RecordKind::batch_limits, RecordKind::unban, RecordKind::history_break,
-        RecordKind::block, RecordKind::unblock, RecordKind::compact, RecordKind::dismiss})
+       {RecordKind::genesis,      RecordKind::session_open, RecordKind::session_close, RecordKind::skip,
+        RecordKind::no_op,        RecordKind::membership,   RecordKind::freeze,        RecordKind::activate,
+        RecordKind::abandon,      RecordKind::checkpoint,   RecordKind::lookup,        RecordKind::resolve,
+        RecordKind::batch_limits, RecordKind::unban,        RecordKind::history_break, RecordKind::block,
+        RecordKind::unblock,      RecordKind::compact,      RecordKind::dismiss,       RecordKind::retry})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

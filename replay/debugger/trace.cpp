@@ -180,6 +180,8 @@ const char* why_no_handler(RecordKind kind) {
       return "closes a client session; the timers of at_session_end() fire after it, so trace a range to see them";
     case RecordKind::skip:
       return "is an instruction to skip a handler call";
+    case RecordKind::retry:
+      return "is the verdict that crashed members may run their batch again";
     case RecordKind::batch_limits:
       return "limits its batch: it lists the banned handlers, and bounds the stored replies";
     case RecordKind::unban:

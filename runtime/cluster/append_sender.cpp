@@ -27,7 +27,7 @@ constexpr std::uint64_t max_unreported_ms = 5;
 void AppendSender::send(const consensus::Message& message) {
   if (const auto* const request = std::get_if<AppendRequest>(&message.body))
     return take_request(message.peer, *request);
-  if (context_.is_log_only && !context_.has_snapshot_before_fence &&
+  if (context_.is_log_only && !context_.may_send_snapshot &&
       std::holds_alternative<consensus::InstallRequest>(message.body))
     return;
   // The next leader needs the commit index, so that it can free a batch buffer for the first entry of its term.

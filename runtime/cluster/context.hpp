@@ -103,6 +103,12 @@ struct Context : Dependencies {
   [[nodiscard]] bool is_sole_voter() const {
     return consensus::voter_count(engine.membership()) == 1 && consensus::is_voter(engine.membership(), self);
   }
+  /// Returns true if this member leads and may append a record of its own, whether or not it accepts requests.
+  [[nodiscard]] bool may_append() const {
+    const consensus::Status& status = engine.status();
+    return status.settled && status.transferring_to == 0 && sequencer.end().index >= status.last_index &&
+           !state.has_ended();
+  }
   /// Returns false if peers have asked for more file I/O than the disk has done. They repeat a request that is dropped.
   [[nodiscard]] bool may_read_for_peer() const { return writer.queued_tasks() < 256; }
 
@@ -120,12 +126,11 @@ struct Context : Dependencies {
 
   RunState state{leadership};
   ServedBatches served;
-  /// The engine of this fenced member has a real snapshot from before the divergence, which it may send to a peer.
-  bool has_snapshot_before_fence = false;
+  /// The engine of this log-only member has a real snapshot from before any divergence, which it may send to a peer.
+  bool may_send_snapshot = false;
   consensus::Index lost_index = 0;  ///< Set by fail_after_loss().
   bool has_corrupt_memory = false;  ///< Set by the CorruptionResponse.
-  /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp), and so does
-  /// corrupt memory.
+  /// The last batch that this member may treat as committed. Corrupt memory sets it.
   std::uint64_t commit_limit = UINT64_MAX;
 };
 

@@ -35,9 +35,11 @@ void LeaderGate::update_candidacy() {
   may_lead_ = may_lead;
 }
 
-/// A voter forgets a silent leader at its election timeout. A learner has none, and would name that leader for ever.
+/// A log-only leader serves nobody. A voter forgets a silent leader at its election timeout. A learner has none, and
+/// would name that leader for ever.
 consensus::NodeId LeaderGate::leader_for_clients() const {
   const consensus::NodeId leader = context_.engine.status().leader;
+  if (leader == context_.self ? context_.is_log_only : context_.agreement.is_log_only(leader)) return 0;
   if (leader == context_.self || consensus::is_voter(context_.engine.membership(), context_.self)) return leader;
   return context_.peers.is_connected(leader) ? leader : 0;
 }

@@ -41,8 +41,8 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       progress_(context_, losses_, options.progress),
       transfer_(context_),
       roster_(context_, stored_),
-      skips_(context_, roster_, losses_, bans_ != nullptr ? *bans_ : Bans::none(), options.skips),
-      divergence_(context_, transfer_, skips_, options.divergence),
+      verdicts_(context_, roster_, losses_, bans_ != nullptr ? *bans_ : Bans::none(), options.verdicts),
+      divergence_(context_, transfer_, verdicts_, options.divergence),
       corruption_(context_, transfer_, progress_, options.corruption),
       gate_(context_, transfer_, divergence_, losses_),
       snapshots_(context_, divergence_, stored_.snapshot),
@@ -134,7 +134,7 @@ inline bool Replicator::has_input() {
 
     const bool runs_maintenance = needs_maintenance(now);
     if (runs_maintenance) done += run_maintenance(now);
-    done += skips_.lead();
+    done += verdicts_.copy_skips_to_journal();
     done += send_log(now);
     if (has_reads()) done += gate_.poll_read_index(now);
 
@@ -218,7 +218,7 @@ inline bool Replicator::awaits_followers(const Now& now) const {
 void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
   next_maintenance_ns_ = 0;
   progress_.on_connected(peer);
-  skips_.on_connected(peer);
+  verdicts_.on_connected(peer);
   divergence_.on_handshake_done(peer, is_log_only);
 }
 
@@ -242,10 +242,10 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
       gate_.on_term_reply(peer, LOCKSTEP_TRY(read_term(body)));
       return {};
     case PeerFrameKind::skip:
-      skips_.on_skip(peer, LOCKSTEP_TRY(read_skip(body)));
+      verdicts_.on_skip(LOCKSTEP_TRY(read_skip(body)));
       return {};
-    case PeerFrameKind::skip_vote:
-      skips_.on_vote(peer, LOCKSTEP_TRY(read_skip_vote(body)));
+    case PeerFrameKind::crash_report:
+      verdicts_.on_report(peer, LOCKSTEP_TRY(read_crash_report(body)));
       return {};
     case PeerFrameKind::progress:
       progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));
@@ -310,7 +310,7 @@ Result<void> Replicator::on_message(PeerMessage& message) {
     const bool overlaps_committed = request->previous_index <= context_.engine.status().commit_index;
     if (overlaps_committed && losses_.reveals_loss(*request)) return {};
     roster_.note_append_request();
-    skips_.note_append_request(request->term, request->commit_index);
+    if (!verdicts_.admits(message.message.peer, *request)) return {};
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
 
     // The queue can be full if it still holds the batches of an earlier connection or term. The leader resends.
@@ -369,7 +369,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
   const bool may_execute_more =
       committed > pool.committed().read() && divergence_.may_execute() && !upgrades_.is_copying();
   if (may_execute_more) {
-    skips_.note_committed(committed);
+    verdicts_.note_committed(committed);
     if (context_.state.has_ended()) return moved + 1;
     pool.publish_committed(committed);
     if (context_.is_log_only) pool.publish_executed(0, committed);
@@ -513,7 +513,7 @@ inline void Replicator::postpone_maintenance(const Now& now) {
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
-  skips_.poll_votes();
+  verdicts_.poll();
   enforce_bans();
 
   roster_.update();
@@ -570,7 +570,7 @@ int Replicator::compact_engine_log() {
   if (!mark) return 0;  // The entry at `applied` is not durable yet.
 
   compacted_index_ = applied;
-  context_.has_snapshot_before_fence = false;
+  context_.may_send_snapshot = false;
   accept(context_.engine.snapshot_taken(context_.state.now_ms(), {std::move(*mark), {}}, remembered, update_));
   return 1 + run_actions();
 }
@@ -604,14 +604,17 @@ int Replicator::append_operator_records(const Now& now) {
   for (; !operator_records_.empty(); operator_records_.erase(operator_records_.begin())) {
     auto& [header, payload, is_appended] = operator_records_.front();
     const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
-    if (leads) {
+    const bool leads_while_waiting = verdicts_.is_waiting() && context_.is_log_only && context_.may_append();
+    if (leads_while_waiting) {
+      if (!context_.sequencer.seal_control(header.kind, payload)) return 0;
+    } else if (leads) {
       std::byte* const at = context_.sequencer.claim(payload.size());
       if (at == nullptr) return 0;
       header.length = static_cast<std::uint32_t>(payload.size());
       std::ranges::copy(payload, at);
       context_.sequencer.commit(header, now.real_ns);
     }
-    is_appended.set_value(leads);
+    is_appended.set_value(leads || leads_while_waiting);
   }
 
   has_operator_records_.store(false, std::memory_order_relaxed);
@@ -632,8 +635,9 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return fail(ErrorCode::usage,
                 "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
   if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
-  if (skips_.is_voting())
-    return fail(ErrorCode::busy, "cannot change the membership while the members vote on a skip; start all members");
+  // A member that is added now would have given no promise, and one that is removed may have released the batch.
+  if (verdicts_.is_waiting())
+    return fail(ErrorCode::busy, "cannot change the membership after a crash, until the members execute again");
 
   for (const consensus::Member& member : members) {
     const bool is_promoted =

@@ -43,17 +43,17 @@
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
-#include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/cluster/upgrade_channel.hpp"
+#include "runtime/recovery/verdicts.hpp"
 
 namespace lockstep::cluster {
 
 class Replicator final : public Agent, private PeerHandler, private MembershipLog {
  public:
   struct Options {
-    SkipAgreement::Options skips = {};
+    Verdicts::Options verdicts = {};
     Bans* bans = nullptr;              ///< May be null. Must outlive the replicator.
     std::uint64_t executed_batch = 0;  ///< The last batch that an earlier process is known to have executed.
     ProgressOptions progress = {};
@@ -95,9 +95,9 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   /// Returns true once the node may stop. Thread-safe.
   [[nodiscard]] bool is_drained();
 
-  /// Asks the cluster to skip a handler call that crashes the program. See SkipAgreement::request(). Thread-safe.
+  /// Asks the cluster to skip a handler call that crashes the program. See Verdicts::request(). Thread-safe.
   [[nodiscard]] std::future<Result<Skip>> request_skip(const InvocationId& id, bool is_confirmed) {
-    return skips_.request(id, is_confirmed);
+    return verdicts_.request(id, is_confirmed);
   }
 
   /// Appends an operator's record to the log. The result is false if this node does not accept requests. Thread-safe.
@@ -224,7 +224,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   ProgressMonitor progress_;
   LeadershipTransfer transfer_;
   PeerRoster roster_;
-  SkipAgreement skips_;
+  Verdicts verdicts_;
   DivergenceMonitor divergence_;
   CorruptionResponse corruption_;
   LeaderGate gate_;

@@ -42,6 +42,7 @@ enum class Condition : std::uint8_t {
 
   corrupt_memory,
   stopping,
+  awaiting_verdict,
   replaying,
   repairing,
   recovering,

@@ -4,10 +4,11 @@
 #include <algorithm>
 #include <cstring>
 #include <thread>
-#include <tuple>
 #include <utility>
 
 #include "base/log.hpp"
+#include "journal/repair/skips.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -21,59 +22,22 @@ Result<bool> has_crash_file(Disk& disk, const std::string& directory) {
   return std::ranges::count(names, CrashFile::file_name) != 0;
 }
 
-/// Returns what a skip covers in each of its batches. Members may have crashed in different invocations of it.
-std::tuple<SkipScope, InvocationId, Skip::Request, HandlerBan> subject_of(const Skip& skip) {
-  const SkipScope scope = skip.scope();
-  if (scope == SkipScope::invocation) return {scope, skip.invocation, {}, {}};
-  if (scope == SkipScope::requests) return {scope, {}, skip.request, {}};
-  if (scope == SkipScope::user_requests) return {scope, {}, {skip.request.actor_type, skip.request.message_type}, {}};
-  return {scope, {}, {}, scope == SkipScope::saves ? HandlerBan{skip.actor_type} : skip.handler()};
-}
-
-/// Reads a record of lockstep 0.6, whose Crash and Skip lack their last fields.
+/// Reads a record of lockstep 0.6. Its Crash lacks the last fields, and is followed by a vote on a skip.
 std::optional<CrashRecord> decode_version_1(std::span<const std::byte> stored) {
   constexpr std::size_t crash_end = offsetof(CrashRecord, crash) + offsetof(Crash, delivery);
-  constexpr std::size_t proposal_end = offsetof(SkipVote, proposal) + offsetof(Skip, delivery);
-  constexpr std::size_t flag_bytes = sizeof(SkipVote) - offsetof(SkipVote, is_cast);
-  stored = stored.first(crash_end + proposal_end + flag_bytes);
+  constexpr std::size_t is_cast_offset = crash_end + 136;
+  stored = stored.first(is_cast_offset + 8);
 
   CrashRecord record;
-  auto* const vote = reinterpret_cast<std::byte*>(&record.vote);
   std::memcpy(static_cast<void*>(&record), stored.data(), crash_end);
-  std::memcpy(vote, &stored[crash_end], proposal_end);
-  std::memcpy(vote + offsetof(SkipVote, is_cast), &stored[crash_end + proposal_end], flag_bytes);
   if (record.version != 1 || record.checksum != xxh3_64(stored.subspan(sizeof record.checksum))) return std::nullopt;
 
   record.version = CrashRecord{}.version;
+  record.wait.is_waiting = stored[is_cast_offset] != std::byte{0};  // A cast vote was the same promise.
   return record;
 }
 
 }  // namespace
-
-std::vector<Skip> decide_skips(std::span<const SkipVote> votes) {
-  std::uint64_t first_unseen = 0;
-  std::uint64_t last_index = 0;
-  for (const SkipVote& vote : votes) {
-    // A member that was removed after a batch may have released it.
-    first_unseen = std::max({first_unseen, vote.first_unseen, vote.membership_index + 1});
-    last_index = std::max(last_index, vote.last_index);
-  }
-
-  std::vector<Skip> skips;
-  for (const SkipVote& vote : votes)
-    if (vote.proposal.is_valid() && vote.proposal.invocation.batch >= first_unseen) skips.push_back(vote.proposal);
-
-  // An operator's skip may have only its ID, which another skip would renumber.
-  const bool needs_operator =
-      std::ranges::any_of(skips, &Skip::is_by_operator) || !std::ranges::all_of(votes, &SkipVote::is_automatic);
-  if (needs_operator) std::erase_if(skips, [](const Skip& skip) { return !skip.is_by_operator(); });
-
-  std::ranges::sort(
-      skips, {}, [](const Skip& skip) { return std::tuple(subject_of(skip), skip.invocation, xxh3_64(skip.bytes())); });
-  skips.erase(std::ranges::unique(skips, {}, subject_of).begin(), skips.end());
-  for (Skip& skip : skips) skip.extend_to(last_index);
-  return skips;
-}
 
 class CrashFile::Lock {
  public:
@@ -108,33 +72,59 @@ Result<void> CrashFile::remove(Disk& disk, const std::string& directory) {
   return disk.sync_directory(directory);
 }
 
-Result<void> CrashFile::forget_crash(Disk& disk, const std::string& directory) {
-  const auto file = LOCKSTEP_TRY(open(disk, directory, {}));
-  file->record_.crash = {};
+Result<CrashRecord> CrashFile::read_current(Disk& disk, const std::string& directory,
+                                            std::optional<std::uint64_t> conditions) {
+  CrashRecord record = LOCKSTEP_TRY(read(disk, directory));
+  const std::uint64_t skip_files = LOCKSTEP_TRY(hash_skip_files(disk, directory));
+  if (record.conditions != conditions.value_or(record.conditions) || record.skip_files != skip_files) record.crash = {};
+  if (record.wait.is_waiting == 0) record.wait.ordered_skip = {};
+  return record;
+}
+
+Result<void> CrashFile::change(Disk& disk, const std::string& directory,
+                               const std::function<void(CrashRecord&)>& apply) {
+  const CrashRecord stored = LOCKSTEP_TRY(read(disk, directory));
+  const auto file = LOCKSTEP_TRY(open(disk, directory, {stored.conditions}));
+  apply(file->record_);
   return file->store();
 }
 
+Result<void> CrashFile::forget_crash(Disk& disk, const std::string& directory) {
+  return change(disk, directory, [](CrashRecord& record) { record.crash = {}; });
+}
+
+Result<void> CrashFile::order_skip(Disk& disk, const std::string& directory, const Skip& skip) {
+  const std::uint64_t last_batch = LOCKSTEP_TRY(find_last_batch(disk, directory, skip.invocation.batch));
+  return change(disk, directory, [&](CrashRecord& record) {
+    VerdictWait& wait = record.wait;
+    // No verdict that the journal already has can be about this order.
+    if (wait.is_waiting == 0) wait.handled_batch = std::max(wait.handled_batch, last_batch);
+    wait.is_waiting = 1;
+    wait.ordered_skip = skip.invocation;
+    wait.ordered_chain = skip.chain;
+  });
+}
+
 Result<std::unique_ptr<CrashFile>> CrashFile::open(Disk& disk, const std::string& directory, const Start& start) {
-  CrashRecord record = LOCKSTEP_TRY(read(disk, directory));
-  if (start.journal_end) record.vote = {};
-  // A member that has voted must stay halted, because it has gone on committing batches that it may not execute.
-  const bool is_outdated = record.conditions != start.conditions && record.vote.is_cast == 0;
-  if (is_outdated || record.crash.invocation.id.batch > start.journal_end.value_or(UINT64_MAX)) record.crash = {};
-  if (record.crash.count == 0) record.conditions = start.conditions;
+  CrashRecord record = LOCKSTEP_TRY(read_current(disk, directory, start.conditions));
+  if (start.is_standalone) record.wait = {};
+  if (start.is_standalone && record.crash.invocation.id.batch > start.journal_end) record.crash = {};
+  const std::uint64_t skip_files = LOCKSTEP_TRY(hash_skip_files(disk, directory));
+
   const OpenMode mode =
       LOCKSTEP_TRY(has_crash_file(disk, directory)) ? OpenMode::write_direct : OpenMode::create_direct;
   auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + file_name, mode));
   LOCKSTEP_TRY(disk.sync_directory(directory));
-  std::unique_ptr<CrashFile> opened(new CrashFile(disk, std::move(file), record, start));
+  std::unique_ptr<CrashFile> opened(new CrashFile(disk, std::move(file), record, start, skip_files));
   return opened;
 }
 
-CrashFile::CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start)
+CrashFile::CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start,
+                     std::uint64_t skip_files)
     : disk_(disk),
       file_(std::move(file)),
-      conditions_(start.conditions),
-      awaits_journal_(start.awaits_journal),
-      build_(start.build),
+      start_(start),
+      skip_files_(skip_files),
       record_(record),
       unseen_by_file_(record.first_unseen) {}
 
@@ -163,16 +153,17 @@ void CrashFile::store_crash(const Crash& crash) {
   std::uint32_t count = stored.count;
   if (!has_crashed_) {
     has_crashed_ = true;
-    const bool repeats = record_.conditions == conditions_ && stored.invocation.id.batch > finished;
-    const bool must_stay_halted = stored.halts() && record_.vote.is_cast != 0;  // See open().
-    count = repeats || must_stay_halted ? count + 1 : 1;
+    count = stored.invocation.id.batch > finished ? count + 1 : 1;
   } else if (stored.invocation.id < crash.invocation.id) {
     return;  // Another executor of this process has crashed in an earlier invocation.
   }
   stored = crash;
   stored.count = count;
-  stored.build = build_;
-  record_.conditions = conditions_;
+  stored.build = start_.build;
+  record_.conditions = start_.conditions;
+  record_.skip_files = skip_files_;
+
+  if (!start_.is_standalone) begin_wait(crash.invocation.id.batch, crash.invocation.id.batch);
   record_.first_unseen = unseen_after(is_serving_ ? std::max(released, finished) : 0);
   static_cast<void>(store());  // Without the record, the next process has no evidence.
 }
@@ -198,8 +189,10 @@ void CrashFile::note_committed_earlier(std::uint64_t batch) {
 Result<void> CrashFile::distrust() {
   const Lock lock(*this);
   unseen_by_file_ = no_unseen_batch;
-  if (record_.first_unseen == no_unseen_batch) return {};
+  if (record_.first_unseen == no_unseen_batch && record_.wait.absences.nodes == 0) return {};
+
   record_.first_unseen = no_unseen_batch;
+  record_.wait.absences = {};
   return store();
 }
 
@@ -218,20 +211,66 @@ Crash CrashFile::crash() const {
   return record_.crash;
 }
 
-bool CrashFile::is_crash_outdated() const {
+// The wait of a member.
+
+VerdictWait CrashFile::wait() const {
   const Lock lock(*this);
-  return record_.crash.halts() && record_.conditions != conditions_;
+  return record_.wait;
 }
 
-SkipVote CrashFile::vote() const {
-  const Lock lock(*this);
-  return record_.vote;
+void CrashFile::begin_wait(std::uint64_t handled_batch, std::uint64_t crashed_batch) {
+  VerdictWait& wait = record_.wait;
+  if (wait.is_waiting == 0) wait.handled_batch = std::max(wait.handled_batch, handled_batch);
+  wait.is_waiting = 1;
+  wait.absences = absences_at(crashed_batch);
+  wait.excused |= wait.absences.nodes;
 }
 
-Result<void> CrashFile::store_vote(const SkipVote& vote) {
+/// An earlier process can have told a peer only of commits from before this start.
+Absences CrashFile::absences_at(std::uint64_t batch) const {
+  const std::uint64_t earlier_end = std::max(start_.journal_end, unseen_by_leader_ - 1);
+
+  Absences absences{.since_batch = batch};
+  for (std::uint64_t peer = 1; peer != node_set_size; ++peer) {
+    const std::uint64_t end = contact_ends_[peer];
+    const bool is_absent = end != 0 ? end < batch : earlier_end < batch || record_.wait.absences.includes(peer, batch);
+    if (is_absent) absences.nodes |= node_set_of(peer);
+  }
+  return absences;
+}
+
+Result<void> CrashFile::join_wait(std::uint64_t handled_batch, std::uint64_t crashed_batch, NodeSet excused) {
   const Lock lock(*this);
-  record_.vote = vote;
+  begin_wait(handled_batch, crashed_batch);
+  record_.wait.excused |= excused;
   return store();
+}
+
+Result<void> CrashFile::note_verdict(std::uint64_t batch, bool ends_wait, bool is_skip) {
+  const Lock lock(*this);
+  VerdictWait& wait = record_.wait;
+  LOCKSTEP_ASSERT(wait.is_waiting != 0 && batch > wait.handled_batch, "only a later verdict may end a wait");
+
+  wait.handled_batch = batch;
+  wait.is_waiting = ends_wait ? 0 : 1;
+  wait.excused = ends_wait ? 0 : wait.absences.nodes;
+  // The next start still needs the crash, but must not count it. A peer may have sent the skip before the crash.
+  if (is_skip) record_.skip_files = UINT64_MAX;
+  return store();
+}
+
+Result<void> CrashFile::note_connected(std::uint64_t peer) {
+  const Lock lock(*this);
+  if (peer < node_set_size) contact_ends_[peer] = UINT64_MAX;
+  if (!has_node(record_.wait.absences.nodes, peer)) return {};
+
+  record_.wait.absences.nodes &= ~node_set_of(peer);
+  return store();
+}
+
+void CrashFile::note_disconnected(std::uint64_t peer, std::uint64_t last_index) {
+  const Lock lock(*this);
+  if (peer < node_set_size) contact_ends_[peer] = std::max<std::uint64_t>(last_index, 1);
 }
 
 Result<void> CrashFile::store() {

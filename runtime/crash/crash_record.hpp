@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The file `crashrecord` holds a node's latest crash, and the evidence that lets the node skip it. One invariant
+/// The file `crashrecord` holds a node's latest crash, the evidence that lets the node skip it, and a member's wait for
+/// a verdict (runtime/recovery/verdicts.hpp). One invariant
 /// governs skips:
 ///
 ///     If anyone outside the cluster could have seen a result of a batch, no node skips a part of it by itself.
@@ -20,16 +21,15 @@
 /// The record is the first sector of one 4096-byte block, which is overwritten in place. An update is therefore atomic,
 /// and needs neither free space nor memory. A record with a wrong checksum or an unknown version counts as empty.
 
+#include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
-#include <span>
 #include <string>
 #include <utility>
-#include <vector>
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
@@ -65,25 +65,39 @@ struct Crash {
 };
 static_assert(sizeof(Crash) == 224 && offsetof(Crash, chain) == 48 && offsetof(Crash, delivery) == 136);
 
-/// A member's answer to the question of what to skip (runtime/cluster/skip_agreement.hpp). It is also a peer frame.
-struct SkipVote {
-  std::uint64_t round = 0;  ///< The number of votes that have ended.
-  std::uint64_t first_unseen = no_unseen_batch;
-  std::uint64_t executed = 0;          ///< The last batch that the running process has finished.
-  std::uint64_t last_index = 0;        ///< The end of the member's log.
-  std::uint64_t membership_index = 0;  ///< The newest membership in that log.
-  Skip proposal = {};                  ///< Valid if the member asks for a skip.
-  /// 1 if the vote is final: the member executes nothing from `first_unseen` on until the round has ended.
-  std::uint8_t is_cast = 0;
-  std::uint8_t is_automatic = 0;  ///< 1 if the member has `on_crash = "skip"`.
-  std::uint8_t is_log_only = 0;
-  std::uint8_t is_halted = 0;
-  std::uint8_t zero[4] = {};
-};
-static_assert(sizeof(SkipVote) == 224 && offsetof(SkipVote, proposal) == 40 && offsetof(SkipVote, is_cast) == 216);
+/// Bit N stands for node N.
+using NodeSet = std::uint64_t;
+inline constexpr std::size_t node_set_size = 64;
 
-/// Returns the skips that follow from the votes of all members. The order of the votes does not matter.
-[[nodiscard]] std::vector<Skip> decide_skips(std::span<const SkipVote> votes);
+[[nodiscard]] constexpr NodeSet node_set_of(std::uint64_t node) {
+  return node < node_set_size ? NodeSet{1} << node : 0;
+}
+[[nodiscard]] constexpr bool has_node(NodeSet nodes, std::uint64_t node) {
+  return (nodes & node_set_of(node)) != 0;
+}
+
+/// The peers with which a member has had no contact since it had `since_batch`.
+struct Absences {
+  NodeSet nodes = 0;
+  std::uint64_t since_batch = 0;
+
+  [[nodiscard]] bool includes(std::uint64_t node, std::uint64_t batch) const {
+    return has_node(nodes, node) && since_batch <= batch;
+  }
+  friend bool operator==(const Absences&, const Absences&) = default;
+};
+
+struct VerdictWait {
+  std::uint64_t handled_batch = 0;  ///< No verdict up to this batch ends the wait.
+  Absences absences = {};
+  NodeSet excused = 0;  ///< The peers that a report since that batch may have called absent. They must wait too.
+  InvocationId ordered_skip = {};  ///< An operator has confirmed this skip on the stopped member.
+  Digest ordered_chain = {};       ///< Of its batch.
+  std::uint8_t is_waiting = 0;
+  std::uint8_t zero[7] = {};
+};
+static_assert(sizeof(VerdictWait) == 72 && offsetof(VerdictWait, ordered_skip) == 32 &&
+              offsetof(VerdictWait, is_waiting) == 64);
 
 struct CrashRecord {
   std::uint64_t checksum = 0;  ///< XXH3-64 of the other fields.
@@ -92,9 +106,10 @@ struct CrashRecord {
   std::uint64_t first_unseen = no_unseen_batch;
   std::uint64_t conditions = 0;  ///< See CrashFile::Start.
   Crash crash = {};
-  SkipVote vote = {};  ///< Unless it is cast, only its round is used.
+  std::uint64_t skip_files = 0;  ///< The result of hash_skip_files() at the crash.
+  VerdictWait wait = {};
 };
-static_assert(sizeof(CrashRecord) == 488 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, vote) == 264);
+static_assert(sizeof(CrashRecord) == 344 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, wait) == 272);
 
 /// Thread-safe. The functions that return a Result block until the record is durable.
 class CrashFile {
@@ -102,17 +117,23 @@ class CrashFile {
   static constexpr const char* file_name = "crashrecord";
 
   [[nodiscard]] static Result<CrashRecord> read(Disk& disk, const std::string& directory);
+  /// Like read(), but omits a crash that a new skip or other `conditions` may have ended.
+  [[nodiscard]] static Result<CrashRecord> read_current(Disk& disk, const std::string& directory,
+                                                        std::optional<std::uint64_t> conditions);
   /// Deletes the file of a stopped node, if it exists.
   [[nodiscard]] static Result<void> remove(Disk& disk, const std::string& directory);
-  /// Erases the crash from the file of a stopped node, so that its batch runs again.
+  /// Erases the crash from the file of a stopped node, so that its batch runs again. A member asks for a retry.
   [[nodiscard]] static Result<void> forget_crash(Disk& disk, const std::string& directory);
+  /// Makes a stopped member wait, and propose a skip that an operator has confirmed.
+  [[nodiscard]] static Result<void> order_skip(Disk& disk, const std::string& directory, const Skip& skip);
 
   struct Start {
-    /// A hash of whatever can end a crash: the build, the limits and the skips. A crash under other conditions is
+    /// A hash of whatever can end a crash: the build and the limits. A crash under other conditions is
     /// forgotten, so that its batch runs again.
     std::uint64_t conditions = 0;
-    /// Set for a standalone node, which has no votes to keep and never sees a batch again that its journal has lost.
-    std::optional<std::uint64_t> journal_end = {};
+    std::uint64_t journal_end = UINT64_MAX;
+    /// A standalone node waits for no verdict, and never sees a batch again that its journal has lost.
+    bool is_standalone = false;
     bool awaits_journal = false;  ///< Set if the node acknowledges batches that are only in its memory.
     BuildDigest build = {};
   };
@@ -138,7 +159,9 @@ class CrashFile {
 
   /// Returns true if the process would lose acknowledged batches by exiting after a crash in `batch`. Another thread is
   /// writing them meanwhile. Safe in a signal handler.
-  [[nodiscard]] bool awaits_journal(std::uint64_t batch) const { return awaits_journal_ && gate_->durable() < batch; }
+  [[nodiscard]] bool awaits_journal(std::uint64_t batch) const {
+    return start_.awaits_journal && gate_->durable() < batch;
+  }
 
   /// Reports that results of `batch` exist, such as a hash or a snapshot.
   void note_seen(std::uint64_t batch);
@@ -150,24 +173,33 @@ class CrashFile {
   [[nodiscard]] std::uint64_t first_unseen(std::uint64_t started) const;
 
   [[nodiscard]] Crash crash() const;
-  /// Returns true if crash() is kept only for the sake of a cast vote, although the conditions have changed.
-  [[nodiscard]] bool is_crash_outdated() const;
-  [[nodiscard]] SkipVote vote() const;
-  [[nodiscard]] Result<void> store_vote(const SkipVote& vote);
+
+  [[nodiscard]] VerdictWait wait() const;
+  /// Begins a wait for the crash of another member.
+  [[nodiscard]] Result<void> join_wait(std::uint64_t handled_batch, std::uint64_t crashed_batch, NodeSet excused);
+  /// Records that the member has handled the verdict in `batch`.
+  [[nodiscard]] Result<void> note_verdict(std::uint64_t batch, bool ends_wait, bool is_skip);
+  /// Call before the peer can get a batch.
+  [[nodiscard]] Result<void> note_connected(std::uint64_t peer);
+  /// `last_index` is the end of this member's log.
+  void note_disconnected(std::uint64_t peer, std::uint64_t last_index);
 
  private:
   class Lock;
 
-  CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start);
+  CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start, std::uint64_t skip_files);
+  [[nodiscard]] static Result<void> change(Disk& disk, const std::string& directory,
+                                           const std::function<void(CrashRecord&)>& apply);
+  void begin_wait(std::uint64_t handled_batch, std::uint64_t crashed_batch);
+  [[nodiscard]] Absences absences_at(std::uint64_t batch) const;
   [[nodiscard]] std::uint64_t unseen_after(std::uint64_t released) const;
   [[nodiscard]] Result<void> store();
 
   alignas(disk_block_bytes) std::byte block_[disk_block_bytes] = {};
   Disk& disk_;
   OwnedFile file_;
-  const std::uint64_t conditions_;
-  const bool awaits_journal_;
-  const BuildDigest build_;
+  const Start start_;
+  const std::uint64_t skip_files_;
   ReleaseGate* gate_ = nullptr;
   std::function<bool()> are_files_gone_;
 
@@ -176,6 +208,8 @@ class CrashFile {
   std::uint64_t unseen_by_file_;
   std::uint64_t unseen_by_leader_ = no_unseen_batch;
   std::uint64_t seen_ = 0;
+  // For each peer, the end of the log when this process lost contact. 0 before the first connection.
+  std::array<std::uint64_t, node_set_size> contact_ends_ = {};
   bool is_serving_ = false;
   bool has_crashed_ = false;
 };

@@ -7,6 +7,7 @@
 #include <sstream>
 
 #include "base/testing/results.hpp"
+#include "journal/repair/skips.hpp"
 #include "journal/testing/golden.hpp"
 #include "journal/testing/memory_disk.hpp"
 
@@ -48,12 +49,45 @@ TEST_CASE("two crashes before the batch of the first has finished halt the node"
   }
 }
 
-TEST_CASE("a halted member that has voted stays halted after another crash under new conditions") {
+TEST_CASE("a member that has crashed waits until a later verdict, whatever else changes") {
   MemoryDisk disk;
-  for (int crash = 0; crash < 2; ++crash) Process(disk, 41).crash_in(42);
-  REQUIRE(Process(disk, 41).file->store_vote({.first_unseen = 42, .is_cast = 1}));
-  Process(disk, 29, {.conditions = 1}).crash_in(30);
-  CHECK(Process(disk, 29, {.conditions = 1}).file->crash().halts());
+  Process(disk, 41).crash_in(42);
+  REQUIRE(CrashFile::forget_crash(disk, "/d"));
+  REQUIRE(Process(disk, 41, {.conditions = 1}).file->begin_serving(false));
+  CHECK(after_power_cut(disk).wait.is_waiting == 1);
+  CHECK(after_power_cut(disk).wait.handled_batch == 42);
+  CHECK(Process(disk, 41, {.is_standalone = true}).file->wait().is_waiting == 0);
+
+  REQUIRE(Process(disk, 41).file->note_verdict(50, /*ends_wait=*/true, /*is_skip=*/false));
+  CHECK(after_power_cut(disk).wait.is_waiting == 0);
+
+  Process(disk, 41).crash_in(42);
+  CHECK(after_power_cut(disk).wait.handled_batch == 50);  // That verdict does not end the next wait.
+}
+
+TEST_CASE("a peer is absent if contact ended before the batch, until it connects again") {
+  MemoryDisk disk;
+  {
+    const Process process(disk, 41, {.journal_end = 30});
+    process.file->note_committed_earlier(35);
+    for (const std::uint64_t peer : {1U, 2U, 3U}) REQUIRE(process.file->note_connected(peer));
+    process.file->note_disconnected(1, 41);
+    process.file->note_disconnected(2, 42);
+    process.crash_in(42);
+  }
+  const auto absent = [&] { return after_power_cut(disk).wait.absences.nodes & 0b11110U; };
+  CHECK(absent() == 0b10010U);
+
+  // This process hears of no leader, so it knows only the stored absences.
+  Process(disk, 41, {.journal_end = 45}).crash_in(43);
+  CHECK(absent() == 0b10010U);
+
+  REQUIRE(Process(disk, 41).file->note_connected(1));
+  CHECK(absent() == 0b10000U);
+  CHECK(has_node(after_power_cut(disk).wait.excused, 1));
+
+  Process(disk, 30, {.journal_end = 45}).crash_in(40);
+  CHECK(absent() == 0);
 }
 
 TEST_CASE("crashes in batches that then finish do not add up") {
@@ -72,13 +106,17 @@ TEST_CASE("several crashes of one process count once, and the earliest is kept")
   CHECK(after_power_cut(disk).crash.invocation.id.batch == 80);
 }
 
-TEST_CASE("a crash is forgotten under other conditions, unless the member has voted") {
+TEST_CASE("a crash is forgotten under other conditions, and after a skip") {
   MemoryDisk disk;
   for (int start = 0; start < 2; ++start) Process(disk, 4).crash_in(5);
   CHECK_FALSE(Process(disk, 4, {.conditions = 1}).file->crash().halts());
-  CHECK_FALSE(Process(disk, 4, {.journal_end = 4}).file->crash().halts());
-  REQUIRE(Process(disk, 4).file->store_vote({.is_cast = 1}));
-  CHECK(Process(disk, 4, {.conditions = 1}).file->is_crash_outdated());
+  CHECK_FALSE(Process(disk, 4, {.journal_end = 4, .is_standalone = true}).file->crash().halts());
+  CHECK(Process(disk, 4).file->crash().halts());
+
+  MemoryDisk skipped = disk.copy();
+  REQUIRE(store_skip(skipped, "/d", {{5, 0, 1}}));
+  CHECK_FALSE(Process(skipped, 4).file->crash().halts());
+
   REQUIRE(CrashFile::remove(disk, "/d"));
   CHECK_FALSE(Process(disk, 4).file->crash().halts());
 }
@@ -124,14 +162,14 @@ TEST_CASE("the crash record matches its golden file, and a corrupt one counts as
   const Process process(disk, 4, {.conditions = 9});
   process.file->note_committed_earlier(4);
   process.crash_in(5);
-  REQUIRE(process.file->store_vote({1, 5, 4, 6, 2, {{5, 0, 1}}, 1, 1, 1, 1}));
+  REQUIRE(process.file->join_wait(6, 5, node_set_of(2)));
   const auto bytes = disk.bytes("/d/crashrecord");
   CHECK(dump(bytes) == golden("runtime/crash/golden/crash_record.hex", bytes));
   disk.flip_bit("/d/crashrecord", 200);
   CHECK(CrashFile::read(disk, "/d")->first_unseen == no_unseen_batch);
 }
 
-TEST_CASE("the crash record of lockstep 0.6 keeps its evidence and its vote") {
+TEST_CASE("the crash record of lockstep 0.6 keeps its evidence, and its cast vote becomes a wait") {
   MemoryDisk disk;
   REQUIRE(disk.make_directory("/d"));
   const auto file = must(OwnedFile::open(disk, "/d/crashrecord", OpenMode::append));
@@ -144,67 +182,7 @@ TEST_CASE("the crash record of lockstep 0.6 keeps its evidence and its vote") {
   CHECK(record.crash.string_key.view() == "AAPL");
   CHECK(record.crash.count == 1);
   CHECK(record.crash.delivery == 0);
-  CHECK(record.vote.last_index == 6);
-  CHECK(record.vote.proposal == Skip{{5, 0, 1}});
-  CHECK((record.vote.is_cast == 1 && record.vote.is_halted == 1));
-}
-
-TEST_CASE("the decision skips each proposed handler once, up to the end of the longest log") {
-  const auto handler = [](std::uint64_t batch, std::uint32_t message_type) {
-    return Skip{.invocation = {batch, 0, 1}, .last_batch = batch, .actor_type = 1, .message_type = message_type};
-  };
-  std::vector<SkipVote> votes(3, {.first_unseen = 10, .last_index = 12, .membership_index = 1, .is_automatic = 1});
-  votes[0].proposal = handler(11, 7);
-  votes[1].proposal = handler(10, 7);
-  votes[2].last_index = 15;
-  Skip first = handler(10, 7);
-  first.last_batch = 15;
-  std::vector expected{first};
-  SUBCASE("one handler") {}
-  SUBCASE("two handlers") {
-    votes[2].proposal = handler(15, 8);
-    expected.push_back(handler(15, 8));
-  }
-  SUBCASE("two principals") {
-    for (std::uint64_t i = 0; i < 3; ++i) {
-      votes[i].proposal = handler(10 + i, 7);
-      votes[i].proposal.stated_scope = SkipScope::requests;
-      votes[i].proposal.request = {1, 7, i / 2};
-    }
-    expected = {votes[0].proposal, votes[2].proposal};
-    for (Skip& skip : expected) skip.last_batch = 15;
-  }
-  SUBCASE("an operator asks to reject a principal's requests") {
-    votes[2].proposal = handler(11, 7);
-    votes[2].proposal.stated_scope = SkipScope::requests;
-    votes[2].proposal.has_operator = 1;
-    votes[2].is_automatic = 0;
-    expected = {votes[2].proposal};
-    expected[0].last_batch = 15;
-  }
-  SUBCASE("a member has released the first batch") {
-    votes[2].first_unseen = 11;
-    expected[0].invocation.batch = 11;
-  }
-  SUBCASE("a member has no evidence") {
-    votes[2].first_unseen = no_unseen_batch;
-    expected.clear();
-  }
-  SUBCASE("the membership has changed since") {
-    votes[2].membership_index = 11;
-    expected.clear();
-  }
-  SUBCASE("a member wants an operator to decide") {
-    votes[2].is_automatic = 0;
-    expected.clear();
-  }
-  SUBCASE("an operator asks") {
-    votes[2].proposal = {{10, 3, 4}};
-    expected = {votes[2].proposal};
-  }
-  CHECK(decide_skips(votes) == expected);
-  std::ranges::reverse(votes);
-  CHECK(decide_skips(votes) == expected);
+  CHECK(record.wait.is_waiting == 1);
 }
 
 }  // namespace lockstep::crash_record_test

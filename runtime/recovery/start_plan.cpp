@@ -17,13 +17,24 @@ bool has_order(Facts facts, Next next) {
   return facts.is_configured_as_member && facts.member.fence && facts.member.fence->next == next;
 }
 
+bool waits(Facts facts) {
+  return facts.is_member && facts.crash_record.wait.is_waiting != 0;
+}
+
 /// A replay that has failed may succeed once its cause is fixed, for example a variable of the environment.
 bool may_retry_replay(Facts facts) {
   const std::optional<cluster::Fence>& fence = facts.member.fence;
   const bool has_failed_replay = fence && fence->cause == cluster::Fence::Cause::replay && fence->next == Next::wait;
   const bool has_gaps = facts.journal && facts.journal->has_gaps;
-  return has_failed_replay && facts.snapshot_batch < fence->batch && facts.is_last_build && !facts.is_upgrading &&
-         !has_gaps;
+  return has_failed_replay && !waits(facts) && facts.snapshot_batch < fence->batch && facts.is_last_build &&
+         !facts.is_upgrading && !has_gaps;
+}
+
+/// A member that has crashed only once, or has an operator's order, does not load its state before the verdict.
+bool halts(Facts facts) {
+  const CrashRecord& record = facts.crash_record;
+  return record.crash.halts() && record.crash.invocation.id.batch > facts.snapshot_batch &&
+         (!facts.is_member || (waits(facts) && !record.wait.ordered_skip.is_valid()));
 }
 
 struct Row {
@@ -51,8 +62,12 @@ constexpr Row start_table[] = {
     {[](Facts f) { return !f.is_configured_as_member && f.is_member; },
      {leave_cluster, "leave_cluster", "makes the only member a standalone node"}},
 
-    {stays_fenced,
+    {[](Facts f) { return f.member.fence && !may_retry_replay(f); },
      {stay_fenced, "stay_fenced", "stays fenced: it stores the log and votes, but does not execute"}},
+    {halts,
+     {halt, "halt", "replays up to the batch that crashes, and serves only stale queries until a skip"}},
+    {[](Facts f) { return waits(f) && !f.journal->is_superseded; },
+     {await_verdict, "await_verdict", "stores the log without a state, until a skip or a retry has committed"}},
     {may_retry_replay,
      {retry_replay, "retry_replay", "tries the failed replay again, and ends the fence if the hashes are equal"}},
     {[](Facts) { return true; },
@@ -62,10 +77,13 @@ constexpr Row start_table[] = {
 
 }  // namespace
 
-Result<StartFacts> read_start_facts(Disk& disk, const std::string& directory, const LastBuild::Id& build) {
+Result<StartFacts> read_start_facts(Disk& disk, const std::string& directory, const LastBuild::Id& build,
+                                    std::optional<std::uint64_t> conditions) {
   const std::vector<std::string> names = disk.list(directory).value_or(std::vector<std::string>());
   StartFacts facts{.has_pending_install = std::ranges::count(names, install_name) != 0,
                    .member = LOCKSTEP_TRY(cluster::read_member_state(disk, directory))};
+
+  if (!names.empty()) facts.crash_record = LOCKSTEP_TRY(CrashFile::read_current(disk, directory, conditions));
 
   // Recovery creates a missing hard state, and reports a damaged one.
   const HardState state = load_hard_state(disk, directory).value_or(HardState());
@@ -78,10 +96,6 @@ Result<StartFacts> read_start_facts(Disk& disk, const std::string& directory, co
 
 StartPlan plan_start(const StartFacts& facts) {
   return std::ranges::find_if(start_table, [&](const Row& row) { return row.applies(facts); })->plan;
-}
-
-bool stays_fenced(const StartFacts& facts) {
-  return facts.member.fence && !may_retry_replay(facts);
 }
 
 }  // namespace lockstep

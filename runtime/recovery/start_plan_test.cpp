@@ -24,10 +24,13 @@ void for_all_facts(const std::function<void(const StartFacts&)>& visit) {
       fences.emplace_back(Fence{.batch = 64, .cause = cause, .next = next});
 
   for (const std::optional<Fence>& fence : fences) {
-    for (unsigned bits = 0; bits != 1U << 10U; ++bits) {
+    for (unsigned bits = 0; bits != 1U << 13U; ++bits) {
       const auto bit = [bits](unsigned number) { return (bits >> number & 1U) != 0; };
-      StartFacts facts{bit(0), bit(1), bit(2), bit(3), bit(4), bit(5) ? 64U : 0U, {.fence = fence, .is_removed = bit(6)}};
-      if (bit(7)) facts.journal = {bit(8), bit(9)};
+      StartFacts facts{
+          bit(0), bit(1), bit(2), bit(3), bit(4), bit(5) ? 64U : 0U, {.fence = fence, .is_removed = bit(6)}};
+      if (bit(7)) facts.journal = {bit(8), bit(9), bit(10)};
+      facts.crash_record.wait.is_waiting = bit(11);
+      facts.crash_record.crash = {.invocation = {.id = {50, 0, 1}}, .count = bit(12) ? 2U : 1U};
       visit(facts);
     }
   }
@@ -44,6 +47,7 @@ TEST_CASE("each row of the start table applies to some facts, and none executes 
     CHECK((facts.journal && !facts.journal->has_gaps && facts.journal->has_start));
     CHECK(facts.is_member == facts.is_configured_as_member);
     CHECK_FALSE((facts.is_member && facts.has_pending_install));
+    CHECK((!facts.is_member || facts.crash_record.wait.is_waiting == 0 || facts.journal->is_superseded));
     CHECK((step == retry_replay) == facts.member.fence.has_value());
     if (step == retry_replay) CHECK((facts.member.fence->cause == Fence::Cause::replay && facts.is_last_build));
   });
@@ -67,7 +71,7 @@ TEST_CASE("a start follows an operator's order before it reads the journal, and 
 
 TEST_CASE("reading the facts of a start writes nothing, and needs no directory") {
   MemoryDisk disk;
-  CHECK(plan_start(must(read_start_facts(disk, "/d", {}))).step == recover_journal);
+  CHECK(plan_start(must(read_start_facts(disk, "/d", {}, {}))).step == recover_journal);
   CHECK_FALSE(disk.list("/d"));
 
   REQUIRE(disk.make_directory("/d"));
@@ -75,7 +79,7 @@ TEST_CASE("reading the facts of a start writes nothing, and needs no directory")
   REQUIRE(cluster::store_fence(disk, "/d", {64}));
   const auto names = must(disk.list("/d"));
 
-  const StartFacts facts = must(read_start_facts(disk, "/d", {}));
+  const StartFacts facts = must(read_start_facts(disk, "/d", {}, {}));
   CHECK((facts.has_pending_install && facts.member.fence));
   CHECK(must(disk.list("/d")) == names);
 }

@@ -134,8 +134,9 @@ class Sequencer final : public Agent {
   /// Appends a checkpoint record as a batch of its own. Returns false if sequencing is disabled, an upgrade has paused
   /// requests, or the batch pool is full. With `saves_objects`, the batch first saves all hosted objects.
   bool seal_checkpoint(bool saves_objects = false);
-  /// Appends a skip record as a batch of its own. Sequencing must be enabled. Returns false if the batch pool is full.
-  [[nodiscard]] bool seal_skip(const Skip& skip);
+  /// Appends a skip record as a batch of its own, or a retry record if `skip` is null. The node must lead. Returns
+  /// false if the batch pool is full, or during the pause of an upgrade.
+  [[nodiscard]] bool seal_verdict(const Skip* skip);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
   void follow(const BatchView& next);
   /// Sets the number of times that this node has lost leadership. The sequencer discards a queued record whose

@@ -560,7 +560,7 @@ std::string snapshot_page(const NodeView& node, bool saves_objects, bool request
   if (snapshots == nullptr) {
     page["failure"] = node.state.fence()
                           ? "cannot take a snapshot: the member is fenced, because its state has diverged"
-                          : "cannot take a snapshot: the node is halted, because a handler keeps crashing";
+                          : "cannot take a snapshot: the node has stopped executing, because a handler crashes";
     return json_text(page);
   }
   if (request) page["requested"] = snapshots->request_snapshot(saves_objects);

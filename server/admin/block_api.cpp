@@ -29,6 +29,13 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
 
   const RecordKind kind = verb == "block" ? RecordKind::block : RecordKind::unblock;
   const BlockOrder order{principal, *attempt};
+  if (node.state.is_log_only() && !node.state.fence()) {
+    const std::optional<std::uint64_t> batch = commit_while_waiting(node, {kind, object_bytes(order)});
+    if (!batch) return reply("not_leader", node.not_leader_text());
+    log(LogLevel::info, "admin", "an operator {}s principal {}", verb, principal);
+    return reply("done", "", *batch);
+  }
+
   const BlockedPrincipals& blocked = node.state.execution().blocked();
   const auto has_executed = [&] { return blocked.find_receipt(kind, order).has_value(); };
   if (!has_executed()) {
@@ -49,9 +56,10 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
 std::string blocked_page(const NodeView& node) {
   nlohmann::json page{
       {"schema", "lockstep.cluster.blocked/1"}, {"outcome", "done"}, {"message", ""}, {"batch", node.executed_batch()}};
-  if (node.state.fence()) {
+  if (!node.state.has_state()) {
     page["outcome"] = "incomplete";
-    page["message"] = "this member is fenced and has no state; ask another member";
+    page["message"] = fmt::format("this member {} and has no state; ask another member",
+                                  node.state.fence() ? "is fenced" : "has crashed");
     return json_text(page);
   }
   std::vector<std::string> principals;  // JavaScript and jq would round the numbers.

@@ -201,6 +201,7 @@ Symptoms HealthMonitor::service_symptoms() const {
   if (!is_stopping_) add_hang(symptoms);
   if (state_.fence()) symptoms.add(fenced, "the node is fenced");
   if (state_.halted_before()) symptoms.add(halted, "the node is halted");
+  if (state_.awaits_verdict()) symptoms.add(awaiting_verdict, "the member waits for the verdict on a crash");
   if (is_corrupt && !state_.has_room_for_copy())
     symptoms.add(disk_full, "the disk has no room for a copy of the corrupt state");
 

@@ -524,7 +524,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
   add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
   add_rejection_samples(node.perimeters, all);
-  if (node.state.fence()) return all;  // It has loaded no state to measure.
+  if (!node.state.has_state()) return all;
 
   add_actor_samples(node.env.application, node.state.execution(), all);
   add_application_samples(node.env.application, node.state.execution(), all);

@@ -11,10 +11,10 @@
 
 namespace lockstep {
 
-RecordReceipt append_operator_record(const NodeView& node, const OperatorRecord& record,
-                                     const std::function<bool()>& has_taken_effect) {
-  if (!node.accepts_records()) return RecordReceipt::not_leader;
+namespace {
 
+RecordReceipt append_and_wait(const NodeView& node, const OperatorRecord& record,
+                              const std::function<bool()>& has_taken_effect) {
   RecordHeader header{.kind = record.kind};
   std::vector<std::byte> body = record_body(header, {}, record.actor, record.payload);
   std::future<bool> is_appended = node.log.replicator().append_record(header, std::move(body));
@@ -31,6 +31,27 @@ RecordReceipt append_operator_record(const NodeView& node, const OperatorRecord&
     std::this_thread::sleep_for(std::chrono::milliseconds(2));
   }
   return RecordReceipt::done;
+}
+
+}  // namespace
+
+RecordReceipt append_operator_record(const NodeView& node, const OperatorRecord& record,
+                                     const std::function<bool()>& has_taken_effect) {
+  return node.accepts_records() ? append_and_wait(node, record, has_taken_effect) : RecordReceipt::not_leader;
+}
+
+std::optional<std::uint64_t> commit_while_waiting(const NodeView& node, const OperatorRecord& record) {
+  const consensus::Status before = node.log.replicator().status();
+  if (!before.settled || !node.env.is_member()) return std::nullopt;
+
+  // A leader keeps its entries within its term.
+  std::optional<std::uint64_t> batch;
+  const auto has_committed = [&] {
+    if (!batch) batch = node.log.sealed_index();
+    const consensus::Status now = node.log.replicator().status();
+    return now.term == before.term && now.commit_index >= *batch;
+  };
+  return append_and_wait(node, record, has_committed) == RecordReceipt::done ? batch : std::nullopt;
 }
 
 }  // namespace lockstep

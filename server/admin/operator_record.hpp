@@ -5,6 +5,7 @@
 
 #include <cstddef>
 #include <functional>
+#include <optional>
 #include <span>
 
 #include "journal/format/record.hpp"
@@ -31,5 +32,9 @@ enum class RecordReceipt {
 /// Thread-safe.
 [[nodiscard]] RecordReceipt append_operator_record(const NodeView& node, const OperatorRecord& record,
                                                    const std::function<bool()>& has_taken_effect = {});
+
+/// Appends a record without an actor on a leader that waits after a crash. Returns a batch by which it has committed,
+/// or nullopt if this member does not lead or cannot confirm that within 1.5 s. Thread-safe.
+[[nodiscard]] std::optional<std::uint64_t> commit_while_waiting(const NodeView& node, const OperatorRecord& record);
 
 }  // namespace lockstep

@@ -36,7 +36,9 @@ std::string StateRescue::handle_request(const std::map<std::string, std::string>
   if (parameters.size() != 1 || to == parameters.end() || to->second.empty() || to->second.contains('\0'))
     return reject("save takes to=DIRECTORY");
   if (!replicator_.has_withdrawn()) return reject("the node still has its data directory; remove --to");
-  if (state_.fence()) return reject("the member is fenced, so it has no state in memory");
+  if (!state_.has_state())
+    return reject(
+        fmt::format("the member {}, so it has no state in memory", state_.fence() ? "is fenced" : "has crashed"));
 
   const std::lock_guard lock(mutex_);
   if (!task_.valid()) {

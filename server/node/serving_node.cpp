@@ -404,7 +404,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     log_->sequencer().add_inbound(*inbound_.back());
     destinations.records = inbound_.back().get();
   }
-  for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
+  for (std::uint32_t i = 0; state_->has_state() && i < env_.layout.executors(); ++i)
     destinations.queries.push_back(&state_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.outage = &health_.outage();
@@ -498,7 +498,7 @@ void ServingNode::make_runners() {
   for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
   agents.storage = {&log_->sequencer(), &log_->replicator()};
   agents.monitors.push_back(&state_->start_monitoring());
-  if (!is_fenced()) agents.monitors.push_back(&state_->checkpoints());
+  if (state_->has_state()) agents.monitors.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.monitors.push_back(&health_);
   agents.monitors.push_back(upgrades_.get());

@@ -167,7 +167,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                       .hello = peer_hello(env.application, state.genesis()),
                                       .committed = committed,
                                       .is_log_only = is_log_only,
-                                      .options = {.skips = state.skip_options(),
+                                      .options = {.verdicts = state.verdict_options(),
                                                   .bans = &state.execution().bans(),
                                                   .executed_batch = state.executed_batch(),
                                                   .progress = progress,

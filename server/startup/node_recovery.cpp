@@ -69,7 +69,7 @@ Genesis first_genesis(const NodeEnvironment& env) {
 /// The results of check_before_recovery().
 struct Preflight {
   Genesis genesis;
-  bool stays_fenced = false;
+  StateUse use = StateUse::load;
   std::optional<ReplayStart>
       replay_start;               ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
   std::uint64_t saved_index = 0;  ///< The result of find_saved_index().
@@ -121,9 +121,9 @@ std::uint64_t first_needed_batch(const NodeEnvironment& env, const HardState& st
 }
 
 /// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
-Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases, bool is_fenced,
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases, StateUse use,
                                                     std::uint64_t saved_index) {
-  auto start = releases.choose_start(is_fenced, saved_index);
+  auto start = releases.choose_start(use, saved_index);
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
@@ -272,28 +272,39 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
 }
 
 Result<StartFacts> read_facts(const NodeEnvironment& env, const std::optional<JournalFacts>& journal) {
-  StartFacts facts = LOCKSTEP_TRY(read_start_facts(env.disk(), env.config.data, own_build_bytes()));
+  StartFacts facts =
+      LOCKSTEP_TRY(read_start_facts(env.disk(), env.config.data, own_build_bytes(), crash_conditions(env.config)));
   facts.is_configured_as_member = env.is_member();
   facts.journal = journal;
   return facts;
 }
 
+/// Returns what the start will do with its state, if the journal is whole and the node keeps its kind.
+StateUse use_of_state(StartFacts facts) {
+  facts.is_configured_as_member = facts.is_member;
+  const StartStep step = plan_start(facts).step;
+  if (step == StartStep::await_verdict) return StateUse::await_verdict;
+  return step == StartStep::stay_fenced ? StateUse::stay_fenced : StateUse::load;
+}
+
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
-  auto& [genesis, is_fenced, replay_start, saved_index, saved_entries] = preflight;
+  auto& [genesis, use, replay_start, saved_index, saved_entries] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
-  is_fenced = stays_fenced(LOCKSTEP_TRY(read_facts(env, JournalFacts{.has_gaps = has_gaps})));
+  const StartFacts facts = LOCKSTEP_TRY(read_facts(env, JournalFacts()));
+  use = use_of_state(facts);
+  const bool is_fenced = use == StateUse::stay_fenced;
 
   replay_start.reset();
   // Another build loads the snapshot twice, because of its trial replay.
-  if (!is_fenced && state.last_build.id != own_build_bytes() && state.last_build.id != LastBuild::Id{})
+  if (use == StateUse::load && state.last_build.id != own_build_bytes() && state.last_build.id != LastBuild::Id{})
     env.read_cache->include_snapshots();
   saved_index = is_fenced ? 0 : find_saved_index(env, state);
   if (!has_gaps)
-    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, is_fenced, saved_index)))
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, use, saved_index)))
       replay_start.emplace(std::move(*start));
 
   genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
@@ -478,8 +489,8 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, Sta
                          HardStateFile& hard_state) {
   HardState next = hard_state.value();
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());
-  // A fenced member (one whose state has diverged) executes nothing, so its build needs no check.
-  if (next.last_build.id == own || plan.fence) return {};
+  // A member without a state executes nothing, so its build needs no check yet.
+  if (next.last_build.id == own || plan.fence || plan.awaits_verdict) return {};
   if (next.last_build.id != LastBuild::Id{}) {
     LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
     next.last_build.start_index = plan.start.position.index;
@@ -491,6 +502,8 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, Sta
 /// Records in `hard_state` whether the node has halted before a handler that keeps crashing, and if so, its state
 /// hashes. This lets admit_build() accept a later build that fixes the crash. Call before serving.
 Result<void> record_halt(StateMachine& state, HardStateFile& hard_state) {
+  if (state.awaits_verdict()) return {};
+
   const bool halted = state.halted_before().has_value();
   if (halted) LOCKSTEP_TRY(state.record_final_hashes(state.replay_end().index));
   HardState next = hard_state.value();
@@ -499,7 +512,8 @@ Result<void> record_halt(StateMachine& state, HardStateFile& hard_state) {
   return hard_state.store(next);
 }
 
-/// A fenced member replays nothing, so it must look for a committed upgrade that ends the release of `genesis`.
+/// A member without a state replays nothing, so it must look for a committed upgrade that ends the release of
+/// `genesis`.
 Result<std::optional<Activation>> find_missed_upgrade(const NodeEnvironment& env, const cluster::StoredLog& log,
                                                       const Genesis& genesis) {
   for (const std::uint64_t index : std::views::reverse(log.activations)) {
@@ -537,7 +551,7 @@ class Startup {
           LOCKSTEP_TRY(become_member());
           break;
         case StartStep::leave_cluster:
-          LOCKSTEP_TRY(leave_cluster(*journal_));
+          LOCKSTEP_TRY(become_standalone());
           break;
 
         case StartStep::refuse_removed:
@@ -545,6 +559,8 @@ class Startup {
         case StartStep::repair:
           return open_for_repair();
         case StartStep::stay_fenced:
+        case StartStep::halt:
+        case StartStep::await_verdict:
         case StartStep::retry_replay:
         case StartStep::serve:
           return open_state(step, facts);
@@ -555,7 +571,9 @@ class Startup {
  private:
   [[nodiscard]] std::optional<JournalFacts> journal_facts() const {
     if (!journal_) return std::nullopt;
-    return JournalFacts{.has_gaps = !journal_->gaps.empty(), .has_start = preflight_->replay_start.has_value()};
+    return JournalFacts{.has_gaps = !journal_->gaps.empty(),
+                        .has_start = preflight_->replay_start.has_value(),
+                        .is_superseded = releases_->is_superseded()};
   }
 
   /// Releases the directory's lock, for a step that changes what recovery has found.
@@ -608,13 +626,20 @@ class Startup {
     return {};
   }
 
+  /// A member that waits for a verdict has not read its snapshot.
+  Result<void> become_standalone() {
+    LOCKSTEP_TRY(leave_cluster(*journal_));
+    if (preflight_->use != StateUse::load) close_journal();
+    return {};
+  }
+
   RecoveredNode open_for_repair() {
     if (journal_->gaps.empty()) journal_->gaps.push_back(missing_snapshot(journal_->hard_state.value()));
     return finish(nullptr);
   }
 
   Result<RecoveredNode> open_state(StartStep step, const StartFacts& facts) {
-    LOCKSTEP_ASSERT((step == StartStep::stay_fenced) == preflight_->stays_fenced,
+    LOCKSTEP_ASSERT((step == StartStep::stay_fenced) == (preflight_->use == StateUse::stay_fenced),
                     "recovery must have chosen the snapshot for the step that follows it");
     directory_.take_lock(*journal_);
     HardStateFile& hard_state = journal_->hard_state;
@@ -623,6 +648,9 @@ class Startup {
     StateMachine::ReplayPlan plan = LOCKSTEP_TRY(plan_replay());
     plan.resumed_batch = facts.member.resumed_batch;
     if (step == StartStep::stay_fenced) plan.fence = facts.member.fence;
+    plan.halts = step == StartStep::halt;
+    plan.awaits_verdict = step == StartStep::await_verdict;
+
     if (!releases_->is_superseded()) LOCKSTEP_TRY(admit_build(env_, genesis, plan, hard_state));
     auto state = LOCKSTEP_TRY(StateMachine::open(env_, hard_state.value(), genesis, std::move(plan)));
 
@@ -658,7 +686,7 @@ class Startup {
   Result<void> require_current_release(StateMachine& state) {
     const Genesis& genesis = preflight_->genesis;
     const std::optional<Activation> upgrade =
-        state.fence() ? LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis)) : state.activation();
+        state.has_state() ? state.activation() : LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis));
     if (upgrade) return std::unexpected(releases_->leave(*upgrade, journal_->hard_state));
 
     LOCKSTEP_TRY(record_halt(state, journal_->hard_state));
@@ -670,7 +698,8 @@ class Startup {
   }
 
   RecoveredNode finish(std::unique_ptr<StateMachine> state) {
-    return {std::move(*journal_), preflight_->genesis, preflight_->stays_fenced, std::move(member_), std::move(state)};
+    const bool is_fenced = preflight_->use == StateUse::stay_fenced;
+    return {std::move(*journal_), preflight_->genesis, is_fenced, std::move(member_), std::move(state)};
   }
 
   NodeEnvironment& env_;

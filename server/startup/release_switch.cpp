@@ -53,13 +53,15 @@ Result<ReplayStart> find_stored_start(Disk& disk, const std::string& directory, 
 
 }  // namespace
 
-Result<ReplayStart> ReleaseSwitch::choose_start(bool is_fenced, std::uint64_t saved_index) {
+Result<ReplayStart> ReleaseSwitch::choose_start(StateUse use, std::uint64_t saved_index) {
   if (handover_.state) return take_handover();
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, config_.data));
   // A fenced member loads nothing, and an interrupted upgrade may load another snapshot.
-  const bool will_load = !is_fenced && state.activation_index <= state.snapshot_index;
-  ReplayStart start = LOCKSTEP_TRY(find_stored_start(disk_, config_.data, state, saved_index,
-                                                     will_load ? ActorReading::keep : ActorReading::verify));
+  const bool is_fenced = use == StateUse::stay_fenced;
+  ActorReading reading = use == StateUse::await_verdict ? ActorReading::defer : ActorReading::keep;
+  if (is_fenced || state.activation_index > state.snapshot_index) reading = ActorReading::verify;
+
+  ReplayStart start = LOCKSTEP_TRY(find_stored_start(disk_, config_.data, state, saved_index, reading));
   if (!start.genesis) return start;
   if (state.activation_index > start.position.index) {
     if (!is_fenced) return resume_upgrade(std::move(start));

@@ -28,6 +28,9 @@ struct ReleaseHandover {
   bool is_same_program = false;  ///< Output: this executable can run `needed_release`, so call Node::open() again.
 };
 
+/// What a start does with the state from which its replay would begin.
+enum class StateUse { load, await_verdict, stay_fenced };
+
 class ReleaseSwitch {
  public:
   /// All arguments must outlive this object.
@@ -37,7 +40,7 @@ class ReleaseSwitch {
   /// Returns the state from which replay starts, and migrates it first if necessary. If the data directory needs the
   /// executable of another release, fails without changing the directory. A fenced member loads no state, so it
   /// always runs the newest release. Prefers the snapshot of batch `saved_index`, unless that is 0.
-  [[nodiscard]] Result<ReplayStart> choose_start(bool is_fenced, std::uint64_t saved_index);
+  [[nodiscard]] Result<ReplayStart> choose_start(StateUse use, std::uint64_t saved_index);
   /// Call with the result of choose_start(). If replay starts right after an upgrade, records in the hard state that
   /// the new release has begun.
   [[nodiscard]] Result<void> record_start(const ReplayStart& start, HardStateFile& hard_state) const;

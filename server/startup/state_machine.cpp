@@ -57,10 +57,17 @@ HistorySettings history_settings(const NodeConfig& config) {
           .backup_bytes = config.backup_kept_bytes};
 }
 
+std::uint64_t crash_conditions(const NodeConfig& config) {
+  const std::uint64_t conditions[] = {xxh3_64(object_bytes(cluster::own_build())), config.handler_timeout_ms,
+                                      host_limits().memory_bytes};
+  return xxh3_64(std::as_bytes(std::span(conditions)));
+}
+
 Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& env, const HardState& identity,
                                                          const Genesis& genesis, ReplayPlan plan) {
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
   state->fence_ = plan.fence;
+  state->awaits_verdict_ = plan.awaits_verdict;
   state->resumed_batch_ = plan.resumed_batch;
 
   const std::int64_t began_ns = env.clock.steady_ns();
@@ -71,7 +78,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
   Bans& bans = state->execution_->bans();
   for (const Skip& skip : recent_skips_of(state->skips_.all, own_build_digest(), env.clock.real_ns())) {
-    const bool is_new = std::ranges::count(state->skips_.unrecorded, skip) != 0;
+    const bool is_new = state->is_new(skip);
     bans.ban_after(skip, is_new ? env.clock.real_ns() : skip.time_ns + replay_ns);
   }
   for (const InvocationId& cause : state->skips_.unbanned) bans.unban(cause);
@@ -85,8 +92,8 @@ Result<StateMachine::Restored> StateMachine::restore(ReplayPlan& plan) {
   start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   const Execution::Options options = LOCKSTEP_TRY(execution_options(plan));
-  if (fence_) {
-    LOCKSTEP_TRY(open_fenced(plan.journal_end, options));
+  if (!has_state()) {
+    LOCKSTEP_TRY(open_without_state(plan.journal_end, options));
     return Restored::done;
   }
 
@@ -122,11 +129,16 @@ Result<void> StateMachine::load_state(ReplayPlan& plan, Execution::Options optio
   return open_hash_log(plan.journal_end.index);
 }
 
+/// Returns true if no earlier process has served with the skip.
+bool StateMachine::is_new(const Skip& skip) const {
+  return skip.end_batch() >= hashed_before_start_ && skip.end_batch() >= start_index_;
+}
+
 void StateMachine::log_skips() const {
   for (const Skip& skip : recent_skips())
     log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
-  for (const Skip& skip : skips_.unrecorded)
-    if (skip.is_by_operator())
+  for (const Skip& skip : skips_.all)
+    if (skip.is_by_operator() && is_new(skip))
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided; the skip {}",
           skip.invocation.text(), effect_of(skip));
   if (halted_before_) log_halt();
@@ -198,53 +210,58 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
   return {};
 }
 
-/// Reads the skips and the crash record. Sets halted_before_ and skip_choice_ if a batch keeps crashing the program.
-Result<void> StateMachine::read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end) {
-  Disk& disk = env_.reactor().blocking_disk();
+/// Reads the skips and the crash record. Sets crash_ if the node waits or halts for a crash of its own.
+Result<void> StateMachine::read_crash_record(const ReplayPlan& plan) {
   skips_ = LOCKSTEP_TRY(read_skips(env_.disk(), config_.data, /*force_scan=*/false, plan.scanned_from_index));
   LOCKSTEP_TRY(drop_hashes_of_skipped_crash());
-  const std::uint64_t conditions[] = {xxh3_64(object_bytes(cluster::own_build())), config_.handler_timeout_ms,
-                                      host_limits().memory_bytes, xxh3_64(std::as_bytes(std::span(skips_.all)))};
-  crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data,
-                                             {.conditions = xxh3_64(std::as_bytes(std::span(conditions))),
-                                              .journal_end = final_journal_end,
+
+  crash_file_ = LOCKSTEP_TRY(CrashFile::open(env_.reactor().blocking_disk(), config_.data,
+                                             {.conditions = crash_conditions(config_),
+                                              .journal_end = plan.journal_end.index,
+                                              .is_standalone = !env_.is_member(),
                                               .awaits_journal = config_.durability == Durability::none,
                                               .build = own_build_digest()}));
   if (identity_.recovery_state != RecoveryState::normal) LOCKSTEP_TRY(crash_file_->distrust());
+  if (!env_.is_member()) crash_file_->note_committed_earlier(plan.journal_end.index);
   crash_file_->note_seen(plan.start.position.index);
-  halted_before_.reset();
+
+  const VerdictWait wait = crash_file_->wait();
+  const bool ends_at_upgrade = identity_.activation_index > plan.start.position.index;
+  LOCKSTEP_ASSERT(wait.is_waiting == 0 || !has_state() || plan.halts || ends_at_upgrade,
+                  "a waiting member must not execute");
+  if (wait.is_waiting != 0)
+    unhandled_verdicts_ = LOCKSTEP_TRY(read_verdicts(env_.disk(), config_.data, wait.handled_batch, plan.commit_index));
+
+  // A standalone node need not halt if it starts from a saved state that follows the crash.
   const Crash crash = crash_file_->crash();
-  if (crash.halts() && !fence_ && crash.invocation.id.batch > plan.start.position.index) halted_before_ = crash;
-  if (halted_before_) {
-    const CrashCause cause = find_crash_cause(env_.disk(), config_.data, crash.invocation);
-    skip_choice_ = choose_skip(crash, cause, skips_.all, env_.clock.real_ns());
-  }
+  const bool halts = plan.halts && !fence_ && (env_.is_member() || crash.invocation.id.batch > start_index_);
+  crash_ = crash.count != 0 && (halts || awaits_verdict_) ? std::optional(crash) : std::nullopt;
+  halted_before_ = halts ? crash_ : std::nullopt;
+  if (!crash_) return {};
+
+  const CrashCause cause = find_crash_cause(env_.disk(), config_.data, crash.invocation);
+  skip_choice_ = choose_skip(crash, cause, skips_.all, env_.clock.real_ns());
   return {};
 }
 
-/// A standalone node has the only vote, so it skips a handler that keeps crashing at once, if it may.
-Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
+/// A standalone node has the only say, so it skips a handler that has crashed twice at once, if it may.
+Result<void> StateMachine::skip_crash_alone(ReplayPlan& plan) {
   Disk& disk = env_.reactor().blocking_disk();
-  LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data, plan.scanned_from_index));
-  LOCKSTEP_TRY(read_crash_record(plan, plan.journal_end.index));
-  crash_file_->note_committed_earlier(plan.journal_end.index);
-  if (!halted_before_) return {};
-
   const auto hashes = read_hash_log(disk, config_.data);
   crash_file_->note_seen(!hashes ? plan.journal_end.index : hashes->entries.empty() ? 0 : hashes->entries.back().index);
-  const SkipVote vote{.first_unseen = crash_file_->first_unseen(0),
-                      .last_index = plan.journal_end.index,
-                      .proposal = skip_choice_.obstacle.empty() ? skip_choice_.skip : Skip{},
-                      .is_automatic = config_.skips_crashes()};
-  const std::vector<Skip> decision = decide_skips({&vote, 1});
-  if (decision.empty()) return {};
-  LOCKSTEP_TRY(store_skip(disk, config_.data, decision.front()));
-  return review_crashes_alone(plan);
+  if (!config_.skips_crashes() || !skip_choice_.obstacle.empty() || may_have_released_crash()) return {};
+
+  LOCKSTEP_TRY(store_skip(disk, config_.data, skip_choice_.skip.within(0, plan.journal_end.index)));
+  plan.halts = false;
+  return read_crash_record(plan);
 }
 
 /// An operator may have confirmed the skip of a batch that an earlier process had finished and hashed.
 Result<void> StateMachine::drop_hashes_of_skipped_crash() {
-  const std::uint64_t batch = LOCKSTEP_TRY(CrashFile::read(env_.disk(), config_.data)).crash.invocation.id.batch;
+  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(env_.disk(), config_.data));
+  const InvocationId& ordered = record.wait.ordered_skip;
+  const std::uint64_t batch = ordered.is_valid() ? ordered.batch : record.crash.invocation.id.batch;
+
   const auto is_by_operator = [&](const Skip& skip) { return skip.is_by_operator() && skip.invocation.batch == batch; };
   if (std::ranges::any_of(skips_.all, is_by_operator))
     LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, batch - 1));
@@ -269,7 +286,7 @@ void StateMachine::log_halt() const {
       : !obstacle.empty()      ? fmt::format("Only an operator can skip it, because {}. ", obstacle)
       : may_have_released_crash()
           ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
-          : "The members will skip it if all of them agree. If the halt lasts: ";
+          : "The members will skip it once none can have released its batch. If the halt lasts: ";
   const std::string admin = config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin;
   log(LogLevel::error, "node",
       "{}: the program crashed {} times, last in {}; halting before its batch. Only stale queries are served. {}{}",
@@ -286,19 +303,32 @@ void StateMachine::log_halt() const {
   log(LogLevel::warning, "node", "a skip {}; {}", effect_of(skip), remaining_risk_of(skip));
 }
 
+void StateMachine::log_wait() const {
+  const std::string cause =
+      crash_ ? "the program crashed in " +
+                   fmt::to_string(describe_invocation(env_.application, crash_->invocation, true, crash_->string_key)) +
+                   "; "
+             : "";
+  log(LogLevel::warning, "node", "{}: {}this member executes nothing until a majority has committed a skip or a retry",
+      config_.data, cause);
+}
+
 std::vector<Skip> StateMachine::recent_skips() const {
   std::vector<Skip> recent = recent_skips_of(skips_.all, own_build_digest(), env_.clock.real_ns());
   std::erase_if(recent, [](const Skip& skip) { return skip.is_by_operator(); });
   return recent;
 }
 
-cluster::SkipAgreement::Options StateMachine::skip_options() const {
+cluster::Verdicts::Options StateMachine::verdict_options() const {
   return {.file = crash_file_.get(),
           .skips = skips_,
-          .start_batch = start_index_,
-          .halt = halted_before_,
+          .unhandled = unhandled_verdicts_,
+          .crash = crash_,
           .choice = skip_choice_,
-          .is_automatic = config_.skips_crashes()};
+          .is_halted = halted_before_.has_value(),
+          .is_fenced = fence_.has_value(),
+          .is_automatic = config_.skips_crashes(),
+          .election_ms = config_.election_ms};
 }
 
 ExecutorActivity StateMachine::activity() {
@@ -359,9 +389,12 @@ std::uint64_t StateMachine::executed_batch() const {
   return std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index});
 }
 
-Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
+Result<Execution::Options> StateMachine::execution_options(ReplayPlan& plan) {
   LOCKSTEP_TRY(open_crash_markers(plan));
-  LOCKSTEP_TRY(env_.is_member() ? read_crash_record(plan, std::nullopt) : review_crashes_alone(plan));
+  if (!env_.is_member()) LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data, plan.scanned_from_index));
+  LOCKSTEP_TRY(read_crash_record(plan));
+  if (!env_.is_member() && halted_before_) LOCKSTEP_TRY(skip_crash_alone(plan));
+
   const std::span markers(crash_markers_->slots(), env_.layout.executors());
   if (!config_.is_simulated) {
     data_limit_.emplace(markers);
@@ -385,7 +418,8 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
   hash_log_ = std::make_unique<HashLog>(std::move(opened));
-  crash_file_->note_seen(hash_log_->last_index());
+  hashed_before_start_ = hash_log_->last_index();
+  crash_file_->note_seen(hashed_before_start_);
   const std::string path = config_.data + "/" + hash_log_name;
   if (hash_log_->recreated())
     log(LogLevel::warning, "node",
@@ -584,9 +618,9 @@ void StateMachine::release_state() {
   execution_.reset();
 }
 
-/// Starts a member whose state has diverged. It replays and executes nothing, but loads its
-/// recorded state hashes so that they can still be queried.
-Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
+/// Starts a member that is fenced or waits for a verdict. It replays and executes nothing, but loads its recorded state
+/// hashes so that they can still be queried.
+Result<void> StateMachine::open_without_state(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
   LOCKSTEP_TRY(open_hash_log(end.index));
@@ -600,6 +634,11 @@ Result<void> StateMachine::open_fenced(const JournalPosition& end, const Executi
     if (entry.index >= resumed_index && !is_earlier_stop) checkpoints_->remember(checkpoint_of(entry));
   }
   note_recorded(recorded);
+  if (!fence_) {
+    log_wait();
+    return {};
+  }
+
   judge_corruption();
   if (fence_->next == cluster::Fence::Next::fetch)
     log(LogLevel::warning, "cluster",
@@ -693,7 +732,7 @@ void StateMachine::finish_committed_batches() {
 }
 
 Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool has_diverged) {
-  if (fence_) return {};  // After a state mismatch, leave the hash log unchanged for diagnosis.
+  if (!has_state()) return {};
   finish_committed_batches();
   if (checkpoints_->log_failed()) return {};
   BatchPool& pool = execution_->pool();

@@ -15,13 +15,13 @@
 #include <optional>
 #include <set>
 #include <tuple>
+#include <vector>
 
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_start.hpp"
-#include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/core/batch_timer.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
@@ -30,6 +30,7 @@
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/recovery/member_state.hpp"
+#include "runtime/recovery/verdicts.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "server/host/memory_monitor.hpp"
@@ -45,6 +46,8 @@ struct ExecutorActivity {
 };
 
 [[nodiscard]] HistorySettings history_settings(const NodeConfig& config);
+/// Returns CrashFile::Start::conditions.
+[[nodiscard]] std::uint64_t crash_conditions(const NodeConfig& config);
 
 class StateMachine {
  public:
@@ -53,8 +56,10 @@ class StateMachine {
     JournalPosition journal_end;
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
-    std::uint64_t resumed_batch = 0;          ///< See cluster::MemberState.
-    StartProgress progress;                   ///< Optional progress callback.
+    bool halts = false;           ///< The replay ends before the recorded crash, unless a standalone node skips that.
+    bool awaits_verdict = false;  ///< Nothing is replayed.
+    std::uint64_t resumed_batch = 0;  ///< See cluster::MemberState.
+    StartProgress progress;           ///< Optional progress callback.
     /// True if the hard state does not list the state from which replay starts, so a snapshot is taken at once. An
     /// upgrade hands over such a state in memory.
     bool needs_snapshot = false;
@@ -116,8 +121,11 @@ class StateMachine {
   [[nodiscard]] Result<void> order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed);
   [[nodiscard]] bool has_unfence_order() const { return has_unfence_order_.load(std::memory_order_relaxed); }
   [[nodiscard]] const std::optional<Crash>& halted_before() const { return halted_before_; }
-  /// Returns true if the node executes no more batches, because it is fenced or halted.
-  [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
+  /// Returns true if the member has started without its state after a crash.
+  [[nodiscard]] bool awaits_verdict() const { return awaits_verdict_; }
+  [[nodiscard]] bool has_state() const { return !fence_ && !awaits_verdict_; }
+  /// Returns true if the node executes no more batches.
+  [[nodiscard]] bool is_log_only() const { return !has_state() || halted_before_; }
   /// Returns what this start knows. The present corruption, if any, is not included.
   [[nodiscard]] const MemoryFaults& memory_faults() const { return memory_faults_; }
   /// Returns what the next start in this process must know. Call after the executors have stopped.
@@ -129,7 +137,7 @@ class StateMachine {
   [[nodiscard]] Skip expected_skip() const;
   /// Returns the automatic skips for crashes of this build in the last day, oldest first.
   [[nodiscard]] std::vector<Skip> recent_skips() const;
-  [[nodiscard]] cluster::SkipAgreement::Options skip_options() const;
+  [[nodiscard]] cluster::Verdicts::Options verdict_options() const;
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
   /// Returns the last batch that is known to have run. Call before the executors start.
   [[nodiscard]] std::uint64_t executed_batch() const;
@@ -170,14 +178,16 @@ class StateMachine {
 
   Result<Restored> restore(ReplayPlan& plan);
   Result<void> load_state(ReplayPlan& plan, Execution::Options options);
+  [[nodiscard]] bool is_new(const Skip& skip) const;
   void log_skips() const;
   Result<void> prepare_to_serve(const ReplayPlan& plan, std::int64_t replay_ns);
   void release_state();
   void judge_corruption();
-  Result<Execution::Options> execution_options(const ReplayPlan& plan);
+  Result<Execution::Options> execution_options(ReplayPlan& plan);
   Result<void> open_crash_markers(const ReplayPlan& plan);
-  Result<void> read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end);
-  Result<void> review_crashes_alone(const ReplayPlan& plan);
+  Result<void> read_crash_record(const ReplayPlan& plan);
+  Result<void> skip_crash_alone(ReplayPlan& plan);
+  void log_wait() const;
   Result<void> drop_hashes_of_skipped_crash();
   [[nodiscard]] bool may_have_released_crash() const;
   void log_halt() const;
@@ -190,7 +200,7 @@ class StateMachine {
   Result<void> check_rebuilds(std::uint64_t batch);
   Result<void> handle_mismatch(ReplayPlan& plan, const Error& difference);
   Result<std::optional<ReplayStart>> find_snapshot_after_mismatch(const ReplayPlan& plan);
-  Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
+  Result<void> open_without_state(const JournalPosition& end, const Execution::Options& options);
   void remember_start(const ReplayPlan& plan, const HashLogContent& recorded);
   void make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns);
   Result<void> save_state(const Checkpoint& hashes);
@@ -203,6 +213,7 @@ class StateMachine {
   HardState identity_;  // The hard state as of startup; never updated.
   Genesis genesis_;
   std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
+  std::uint64_t hashed_before_start_ = 0;
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   std::uint64_t resumed_batch_ = 0;
@@ -211,7 +222,10 @@ class StateMachine {
   std::mutex order_mutex_;                      // Lets only one order through.
   std::atomic<bool> has_unfence_order_{false};  // Relaxed: it publishes no data.
   std::optional<Crash> halted_before_;
-  SkipChoice skip_choice_;  // For that crash.
+  bool awaits_verdict_ = false;
+  std::optional<Crash> crash_;  // For which the node waits, or at which it has halted.
+  SkipChoice skip_choice_;      // For that crash.
+  std::vector<CommittedVerdict> unhandled_verdicts_;
   Skips skips_;
   bool leaves_memory_to_exec_ = false;
   bool uses_kept_objects_ = false;  // In place of rebuilt ones that differ.

@@ -236,11 +236,6 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory, const Unfence
 
   const std::optional<Fence>& fence = member.fence;
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, directory));
-  if (record.vote.is_cast != 0)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: the member has voted on a skip, and another member may know the decision; start all "
-                            "members, or use `recover skip --confirm` or `recover force-reconfigure` if one is lost",
-                            directory));
   if (!state.is_member() && options.application != nullptr && !fence && !record.crash.halts()) {
     auto replayed = unfence_standalone(disk, directory, std::move(lock), options, record.crash);
     if (!replayed || replayed->doubted) return replayed;

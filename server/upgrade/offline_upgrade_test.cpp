@@ -89,7 +89,7 @@ struct StoppedNode {
     auto journal = recover(on, {.directory = "data"}).value();
     ReleaseHandover handover;
     ReleaseSwitch releases(on, config, program, handover);
-    const auto start = releases.choose_start(/*is_fenced=*/false, /*saved_index=*/0);
+    const auto start = releases.choose_start(StateUse::load, /*saved_index=*/0);
     if (handover.needed_release != 0) return 0;
     REQUIRE(releases.record_start(start.value(), journal.hard_state));
     const auto directory = DataDirectory::open(on, "data").value();

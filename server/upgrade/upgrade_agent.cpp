@@ -119,7 +119,7 @@ MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state
     finish(installed ? UpgradeMessage{{.step = UpgradeStep::fenced}} : upgrade_failure(installed.error().message));
   } else if (order.step != UpgradeStep::rehearse) {
     finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
-  } else if (state.halted_before()) {
+  } else if (state.halted_before() || state.awaits_verdict()) {
     finish(upgrade_failure("the node is halted, because a handler crashes; repair or remove it first"));
   } else if (!env.config.next_release) {
     finish(upgrade_failure("the node has no releases directory; set [node] releases and restart it"));

@@ -138,8 +138,8 @@ class Victim final : PeerHandler {
         return checked(read_term(body));
       case PeerFrameKind::skip:
         return checked(read_skip(body));
-      case PeerFrameKind::skip_vote:
-        return checked(read_skip_vote(body));
+      case PeerFrameKind::crash_report:
+        return checked(read_crash_report(body));
       case PeerFrameKind::progress:
         return checked(read_progress(body));
       case PeerFrameKind::upgrade:

@@ -183,8 +183,7 @@ class Cluster:
                 self.launch(i)
 
     def wait_halted(self):
-        """Restarts crashing members until a majority has halted. Returns their hosts. The remaining member may never
-        learn that the crashing request was committed, because halted members do not lead."""
+        """Restarts crashing members until a majority has halted. Returns their hosts."""
 
         def halted():
             self.restart_exited()

@@ -638,8 +638,10 @@ bool finds_after_confirmed_skip(std::string_view expected, std::uint64_t seed) {
   return run_seed(seed, Features().set(confirmed_skips).set(kills).set(network_faults), coverage).contains(expected);
 }
 
-TEST_CASE("known fault: a confirmed skip that the cluster has opposed stays on some members") {
-  require_scenario(211, std::bind_front(finds_after_confirmed_skip, invariant::journal_replays));
+TEST_CASE("after a confirmed skip, the journal of each member replays to its hashes") {
+  const std::uint64_t first = from_environment("LOCKSTEP_SEED", 201);
+  for (std::uint64_t seed = first; seed != first + (first == 201 ? 15 : 1); ++seed)
+    CHECK_MESSAGE(!finds_after_confirmed_skip(invariant::journal_replays, seed), "LOCKSTEP_SEED=", seed);
 }
 
 TEST_CASE("known fault: a confirmed skip changes later results without a break") {

@@ -277,7 +277,8 @@ class Campaign {
     const bool has_recovered = run(60'000 * ms, [&] { return clients_[0].is_idle() && is_settled(); });
     if (!has_recovered || seen_.skipped.empty())
       members_.oracle().report_violation(invariant::convergence, "the burst was not skipped");
-    if (std::ranges::max(crashes_) > 3 * handlers)
+    // The only voter retries each crash once.
+    if (std::ranges::max(crashes_) > (members_.size() == 1 ? 3 : 1) * handlers)
       members_.oracle().report_violation(invariant::convergence, "a member has crashed too often");
   }
 
@@ -318,24 +319,32 @@ class Campaign {
       if (is_fenced(i) && i != fenced_member_) report(fmt::format("node {} is fenced", i + 1));
   }
 
-  void run_opposed_skip() {
-    members_.oracle().disable_state_checks();
+  void run_absent_member() {
     expect_service();
-    pass(1500 * ms);  // Until the next checkpoint.
-    const std::uint32_t leader = members_.leader().value();
-    const std::uint32_t skipping = (leader + 1) % members_.size();
-    const std::uint32_t fenced = (leader + 2) % members_.size();
-    for (const std::uint32_t member : {skipping, fenced, leader}) stop(member);
+    const auto absent = static_cast<std::uint32_t>(below(members_.size()));
+    absent_member_ = immune_member_ = absent;
+    kill(absent);
+    pass(50 * ms);  // Until the others have noticed.
+    expect_service();
 
-    // The member starts from its saved state, which follows the skip and lacks it.
-    const Skip skip{InvocationId::parse("2.0.1").value()};
-    change_disk(skipping, [&](Disk& disk) { return store_skip(disk, "/node", skip); });
-    Checkpoint served = last_checkpoint(skipping);
-    served.effects = {};
-    fence(fenced, served);
+    // The second crash comes before the member has returned, or in the midst of that.
+    for (const std::uint32_t type : {actor_types[0], actor_types[1]}) {
+      const std::size_t earlier_skips = seen_.skipped.size();
+      const std::uint64_t served = clients_[0].served();
+      const bool returns = type == actor_types[1];
+      const std::uint64_t return_odds = 100U << below(8);
 
-    absent_member_ = leader;
-    expect("the member with the skip is fenced", [&] { return is_fenced(skipping); });
+      clients_[0].request({{type, 0}, Route::direct, Fault::crashes});
+      expect("the crashing request is answered", [&] {
+        if (returns && below(return_odds) == 0) absent_member_.reset();
+        return clients_[0].served() != served || clients_[0].is_idle();
+      });
+      if (!returns && seen_.skipped.size() == earlier_skips) report("the crash was not skipped");
+      if (!returns && std::ranges::max(crashes_) != 1) report("a member has crashed twice");
+    }
+
+    absent_member_.reset();
+    converge();
   }
 
   CrashOutcome finish() {
@@ -677,10 +686,10 @@ CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third) {
   return campaign.finish();
 }
 
-CrashOutcome run_opposed_skip(std::uint64_t seed) {
+CrashOutcome run_absent_member(std::uint64_t seed) {
   crash_campaign::Campaign campaign(seed, 3);
-  campaign.run_opposed_skip();
-  return campaign.outcome();
+  campaign.run_absent_member();
+  return campaign.finish();
 }
 
 CrashOutcome run_crash_burst(std::uint64_t seed, std::uint32_t size, std::uint32_t handlers) {

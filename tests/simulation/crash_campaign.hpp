@@ -29,7 +29,7 @@ struct CrashOutcome {
 [[nodiscard]] CrashOutcome run_crash_campaign(std::uint64_t seed);
 
 /// Sends one burst of crashing requests to `handlers` handlers, without other faults. The cluster must skip them by
-/// itself, and no member may crash more than three times for each handler. A `size` of 0 selects a standalone node.
+/// itself. Each of several members may crash only once for each handler. A `size` of 0 selects a standalone node.
 [[nodiscard]] CrashOutcome run_crash_burst(std::uint64_t seed, std::uint32_t size, std::uint32_t handlers);
 
 /// Sends a request that may crash, and then one that is slow. Cuts the power of all members, so that they replay the
@@ -48,8 +48,8 @@ enum class ThirdMember : std::uint8_t {
 /// change. No member may be fenced, unless `third` has kept the former results.
 [[nodiscard]] CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third);
 
-/// Gives one member the file of an old skip that the cluster has never applied. A fenced peer then reports that clients
-/// have seen other results, which must fence that member too.
-[[nodiscard]] CrashOutcome run_opposed_skip(std::uint64_t seed);
+/// Kills one of three members, on which no handler would crash, and then sends two crashing requests. The others must
+/// skip the first by themselves. The member returns at any time during the second.
+[[nodiscard]] CrashOutcome run_absent_member(std::uint64_t seed);
 
 }  // namespace lockstep::testing

@@ -62,7 +62,7 @@ class CrashIncidents {
     crash();
   }
 
-  /// Returns true from a crash until all members run and none is halted.
+  /// Returns true from a crash until all members run and none waits.
   [[nodiscard]] bool is_active() const { return has_crashed_; }
   /// Returns true if the operator has given a command since the last call.
   [[nodiscard]] bool take_command() { return std::exchange(has_commanded_, false); }
@@ -109,15 +109,15 @@ class CrashIncidents {
 
   void operate() {
     std::vector<std::uint32_t> halted;
-    bool are_all_up = true;
+    bool all_execute = true;
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
       if (linked_.has_halted(group_, i)) halted.push_back(i);
-      are_all_up = are_all_up && (members_.is_up(i) || members_.is_retired(i));
+      all_execute = all_execute && (members_.is_retired(i) || (members_.is_up(i) && !members_.waits(i)));
     }
 
     if (halted.empty()) {
       working_at_ = linked_.now();
-      has_crashed_ = !are_all_up || !members_.leader();
+      has_crashed_ = !all_execute || !members_.leader();
     } else if (linked_.now() - working_at_ > 1s) {
       deploy_fix(halted);
     } else if (members_.size() > 1 && linked_.below(8) == 0) {

@@ -38,9 +38,9 @@ TEST_CASE("the hashes from before a confirmed skip fence no member that has the 
   }
 }
 
-TEST_CASE("a skip that the cluster has not applied voids no hashes") {
-  for (std::uint64_t seed = 1; seed <= 3; ++seed) {
-    const CrashOutcome outcome = run_opposed_skip(seed);
+TEST_CASE("a member that was down before a crash neither halts the cluster, nor executes what it skips") {
+  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 8); ++seed) {
+    const CrashOutcome outcome = run_absent_member(seed);
     CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ": ", outcome.trace);
   }
 }

@@ -280,7 +280,7 @@ class DivergenceIncidents {
   [[nodiscard]] bool all_execute() {
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
       if (members_.is_retired(i)) continue;
-      if (!members_.is_up(i) || !members_.status(i) || members_.may_fail(i)) return false;
+      if (!members_.is_up(i) || !members_.status(i) || members_.may_fail(i) || members_.waits(i)) return false;
       const auto state = cluster::read_member_state(members_.at(i).disk(), "/node");
       if (!state || state->fence || state->is_removed) return false;
     }

@@ -23,7 +23,7 @@ if not sanitized
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.
   foreach name, symbol : {
     'begin_serving': '_ZN8lockstep9CrashFile13begin_servingEb',
-    'decide_skips': '_ZN8lockstep12decide_skipsESt4spanIKNS_8SkipVoteELm18446744073709551615EE',
+    'judge': '_ZN8lockstep5judgeERKNS_15ClusterEvidenceE',
     'open_crash_file': '_ZN8lockstep9CrashFile4openERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS0_5StartE',
     'note': '_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
     'position_after': '_ZN8lockstep14position_afterERKNS_11BatchHeaderE',

@@ -9,8 +9,8 @@
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/stored_log.hpp"
-#include "runtime/crash/crash_record.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/recovery/judge.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 /// Intercepts a function with the linker's --wrap option: declares the original as real_NAME and begins the wrapper.
@@ -83,11 +83,11 @@ LOCKSTEP_WRAP(void, rewind_to, Sequencer* self, const JournalPosition& end) {
   if (!injects(NodeBug::skip_rewind)) real_rewind_to(self, end);
 }
 
-LOCKSTEP_WRAP(std::vector<Skip>, decide_skips, std::span<const SkipVote> votes) {
-  std::vector<SkipVote> changed(votes.begin(), votes.end());
-  for (SkipVote& vote : changed)
-    if (injects(NodeBug::skip_released_batch)) vote.first_unseen = 0;
-  return real_decide_skips(changed);
+LOCKSTEP_WRAP(CrashVerdict, judge, const ClusterEvidence& evidence) {
+  ClusterEvidence changed = evidence;
+  for (ClusterEvidence::Member& member : changed.members)
+    if (member.report && injects(NodeBug::skip_released_batch)) member.report->first_unseen = 0;
+  return real_judge(changed);
 }
 
 LOCKSTEP_WRAP(Result<std::unique_ptr<CrashFile>>, open_crash_file, Disk& disk, const std::string& directory,

@@ -17,6 +17,7 @@
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "runtime/recovery/member_state.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -405,7 +406,8 @@ std::optional<std::uint32_t> SimulatedMembers::leader() const {
   for (std::uint32_t i = 0; i < size(); ++i) {
     if (!is_up(i)) continue;
     const auto status = members_[i].node->node().consensus_status();
-    if (status && status->role == consensus::Role::leader && status->settled && status->term > term) {
+    if (status && status->role == consensus::Role::leader && status->settled && status->term > term &&
+        !members_[i].waits) {
       best = i;
       term = status->term;
     }
@@ -418,7 +420,7 @@ bool SimulatedMembers::all_caught_up() const {
   std::optional<consensus::Index> last;
   for (std::uint32_t i = 0; i < size(); ++i) {
     if (is_retired(i)) continue;
-    if (!is_up(i)) return false;
+    if (!is_up(i) || members_[i].lacks_state) return false;
     const auto status = members_[i].node->node().consensus_status();
     if (!status || status->applied_index != status->last_index ||
         last.value_or(status->last_index) != status->last_index)
@@ -530,10 +532,16 @@ void SimulatedMembers::open(std::uint32_t member, const detail::CodecFactory& re
     it.is_opening = false;
     running_.reset();
     const std::uint32_t needed = std::exchange(handover_, {}).needed_release;
-    if (needed == it.release || !releases_.contains(needed)) return;
+    if (needed == it.release || !releases_.contains(needed)) break;
     it.release = needed;
     it.disk = it.node->disk().copy();
   }
+
+  it.waits = it.lacks_state = false;
+  if (!is_up(member) || host == nullptr) return;
+  it.waits = CrashFile::read(it.node->disk(), "/node").value_or(CrashRecord()).wait.is_waiting != 0 &&
+             !it.node->node().is_fenced();
+  it.lacks_state = it.waits && it.node->node().health().has(Condition::awaiting_verdict);
 }
 
 void SimulatedMembers::poll_once(std::uint32_t member) {

@@ -178,6 +178,8 @@ class SimulatedMembers {
   void complete_only(std::uint32_t member, std::uint64_t calls) { at(member).disk().complete_only(calls); }
   /// Fails the `nth` disk operation from now, which must stop the node. See has_failed().
   void fail_disk(std::uint32_t member, std::uint64_t nth, MemoryDisk::Fault fault);
+  /// Returns true if the member has started after a crash, and executes nothing.
+  [[nodiscard]] bool waits(std::uint32_t member) const { return is_up(member) && members_[member].waits; }
   [[nodiscard]] bool has_failed(std::uint32_t member) const { return members_[member].failed; }
   /// Returns true if the member has stopped because it executed batches that the cluster has really lost.
   [[nodiscard]] bool has_outlived_loss(std::uint32_t member) const { return members_[member].has_outlived_loss; }
@@ -336,6 +338,8 @@ class SimulatedMembers {
     std::optional<std::string> moved_to = {};
     Pace pace = Pace::normal;
     std::uint32_t release = 0;
+    bool waits = false;        ///< The process has started after a crash, and executes nothing.
+    bool lacks_state = false;  ///< It is not halted either, so it has not replayed.
     bool joins = false;
     bool scans_whole_journal = false;  ///< For the next start, after a reopening or a change to the disk.
     bool is_leaving = false;

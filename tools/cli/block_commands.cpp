@@ -79,7 +79,8 @@ Result<void> await_block_order(const AdminAddress& at, std::uint64_t batch, cons
   for (const auto deadline = options.new_deadline();; std::this_thread::sleep_for(block_retry_interval)) {
     const NodeStatus status = LOCKSTEP_TRY(get_status(at, options.timeout_ms));
     if (status.batch_executed >= batch) return {};
-    if (status.fenced || status.halted || std::chrono::steady_clock::now() >= deadline)
+    const bool waits = status.halted || status.conditions.has(Condition::awaiting_verdict);
+    if (status.fenced || waits || std::chrono::steady_clock::now() >= deadline)
       return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not executed yet", at.text(), batch));
   }
 }

@@ -443,13 +443,6 @@ class ClusterDiagnosis {
   std::vector<Fault> faults_;
 };
 
-/// The record of a crash stays until the next start, even after a skip.
-bool is_skipped(Disk& disk, const std::string& data, const Crash& crash) {
-  const auto skips = read_skips(disk, data);
-  return skips && std::ranges::any_of(
-                      skips->all, [&](const Skip& skip) { return skip.names(crash.invocation.id, crash.delivery); });
-}
-
 /// Returns the copy of a standalone node's corrupt state, unless a snapshot or a break has superseded it.
 std::string find_unmatched_copy(Disk& disk, const std::string& data, const HardState& state) {
   if (state.is_member()) return {};
@@ -527,7 +520,7 @@ Result<DirectoryDiagnosis> diagnose_directory(Disk& disk, const std::string& dat
                                         "standalone node from its backup");
 
   const JournalInfo journal = LOCKSTEP_TRY(inspect_journal(disk, data, InspectDepth::state));
-  StartFacts facts = LOCKSTEP_TRY(read_start_facts(disk, data, journal.hard_state.last_build.id));
+  StartFacts facts = LOCKSTEP_TRY(read_start_facts(disk, data, journal.hard_state.last_build.id, std::nullopt));
   facts.is_configured_as_member = facts.is_member;
   facts.journal = {.has_gaps = !journal.valid()};
 
@@ -544,9 +537,9 @@ Result<DirectoryDiagnosis> diagnose_directory(Disk& disk, const std::string& dat
                       {"start it, and run: " + admin_command("recover", {"HOST:PORT"})},
                       "the state that clients saw, if you erase this directory; it may have the only copy"});
 
-  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, data));
+  const CrashRecord& record = facts.crash_record;
   const Crash& crash = record.crash;
-  if (crash.halts() && !is_skipped(disk, data, crash)) {
+  if (crash.halts() && !record.wait.ordered_skip.is_valid()) {
     Skip skip = facts.is_member ? Skip{crash.invocation.id} : choose_stored_skip(disk, data, crash);
     if (crash.invocation.id.batch < record.first_unseen) skip.narrow();
     const std::string id = crash.invocation.id.text();

@@ -16,8 +16,10 @@
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "journal/disk/directory_lock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
@@ -52,7 +54,7 @@ void print_skip(const SkipOptions& options, const std::string& headline, nlohman
 Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& options) {
   PosixDisk disk;
   LOCKSTEP_TRY(require_journal(disk, options.data));
-  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, options.data));
+  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read_current(disk, options.data, std::nullopt));
   CrashEvidence evidence{.first_unseen = record.first_unseen};
   if (record.crash.halts()) {
     evidence.halted_at = record.crash.invocation.id;
@@ -60,7 +62,14 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
   }
 
   const Skip skip = LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed));
-  print_skip(options, fmt::format("{}: invocation {} will be skipped when the node starts", options.data, id.text()),
+  const bool is_member = LOCKSTEP_TRY(load_hard_state(disk, options.data)).is_member();
+  if (is_member) {
+    const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, options.data));
+    LOCKSTEP_TRY(CrashFile::order_skip(disk, options.data, skip));
+  }
+
+  const char* const when = is_member ? "a majority of the members runs" : "the node starts";
+  print_skip(options, fmt::format("{}: invocation {} will be skipped when {}", options.data, id.text(), when),
              {{"data", options.data}, {"effect", effect_of(skip)}, {"warning", remaining_risk_of(skip)}});
   return {};
 }

@@ -10,18 +10,18 @@
 
 namespace lockstep::cluster {
 
-DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const SkipAgreement& skips,
+DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const Verdicts& verdicts,
                                      Options options)
     : context_(context),
       transfer_(transfer),
-      skips_(skips),
+      verdicts_(verdicts),
       options_(std::move(options)),
       fence_(options_.fence),
       newest_served_(options_.last_recorded),
       matched_batch_(options_.last_served.batch),
       awaits_break_(context.snapshots != nullptr && context.writer.hard_state().confirmed_break.exists()) {
   context.agreement.detect_down_with([&context](consensus::NodeId node) { return !context.peers.is_connected(node); });
-  context.has_snapshot_before_fence = fence_ && context.writer.hard_state().snapshot_index < fence_->batch;
+  context.may_send_snapshot = !fence_ || context.writer.hard_state().snapshot_index < fence_->batch;
   if (!fence_ || fence_->has_lost_state()) return;
   // The last recorded hashes are those that diverged.
   const bool has_served = options_.last_served.batch >= fence_->batch;
@@ -65,11 +65,9 @@ void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, PeerFrameKind kind
   if (const auto own = options_.find_own(checkpoint.batch)) compare_served(*own);
 }
 
-/// A halted or fenced peer accepts every skip, so it gives up the hashes that the skip changes. A peer that executes
-/// may oppose the skip.
+/// A log-only peer still reports the hashes that it had before a skip.
 bool DivergenceMonitor::is_replaced_by_skip(consensus::NodeId peer, std::uint64_t batch) const {
-  return context_.agreement.is_log_only(peer) &&
-         (skips_.is_voided_by_record(batch) || skips_.follows_uncommitted_skip(batch));
+  return context_.agreement.is_log_only(peer) && verdicts_.is_voided_by_record(batch);
 }
 
 /// Applies rule 1.
@@ -104,7 +102,8 @@ void DivergenceMonitor::compare_served(const Checkpoint& own) {
   }
   if (!differing || fence_ || own.batch <= matched_batch_) return;
   const bool is_confirmed = context_.writer.hard_state().confirmed_break.covers(own.batch) ||
-                            context_.snapshots->last_break().covers(own.batch) || skips_.is_voided_by_record(own.batch);
+                            context_.snapshots->last_break().covers(own.batch) ||
+                            verdicts_.is_voided_by_record(own.batch);
   if (is_confirmed) return;
   // This member's own replies count as equal only as far as a majority has confirmed them.
   const std::uint64_t equal_batch = std::max(peer_matched_batch_, std::min(matched_batch_, agreed_batch()));
@@ -191,8 +190,8 @@ consensus::NodeId DivergenceMonitor::poll() {
   if (const std::uint64_t batch = ordered_batch_.load(std::memory_order_relaxed); batch != 0 && !fence_)
     begin_fence({.batch = batch, .cause = Fence::Cause::choice}, context_.agreement.differing_peer(batch));
   if (awaits_break_ && !fence_) append_break();
-  if (!fence_) return 0;
   if (context_.is_log_only) return pass_on_log();
+  if (!fence_) return 0;
   if (!is_fenced_) stop_serving();
   if (is_fenced_) reopen_fenced();
   return 0;
@@ -204,8 +203,7 @@ void DivergenceMonitor::append_break() {
   const HistoryBreak& confirmed = context_.writer.hard_state().confirmed_break;
   awaits_break_ = context_.snapshots->last_break().last_batch < confirmed.last_batch;
   const consensus::Status& status = context_.engine.status();
-  const bool may_append =
-      status.settled && status.transferring_to == 0 && context_.sequencer.end().index == status.last_index;
+  const bool may_append = context_.may_append() && context_.sequencer.end().index == status.last_index;
   if (!awaits_break_ || !may_append || break_term_ == status.term) return;
   if (!context_.sequencer.seal_control(RecordKind::history_break, object_bytes(confirmed))) return;
   break_term_ = status.term;
@@ -214,16 +212,18 @@ void DivergenceMonitor::append_break() {
 
 bool DivergenceMonitor::needs_whole_log() const {
   const consensus::NodeId leader = context_.engine.status().leader;
-  return fence_ && (leader == 0 || leader == context_.self || context_.agreement.is_log_only(leader));
+  return context_.is_log_only && (leader == 0 || leader == context_.self || context_.agreement.is_log_only(leader));
 }
 
-/// A voter that executes cannot be elected while the fenced voters have longer logs. One of those then leads, without
+/// A voter that executes cannot be elected while the log-only voters have longer logs. One of those then leads, without
 /// serving, until that voter has its log. Returns the voter while this member leads.
 consensus::NodeId DivergenceMonitor::pass_on_log() {
   consensus::NodeId successor = 0;
   consensus::Index longest_log = 0;
   for (const consensus::NodeId peer : context_.peers.connected()) {
     if (!consensus::is_voter(context_.engine.membership(), peer) || context_.agreement.is_log_only(peer)) continue;
+    if (verdicts_.is_before_crash(peer)) continue;
+
     const consensus::Index matched = context_.engine.progress(peer).value_or(consensus::PeerProgress()).match_index;
     if (matched < longest_log) continue;
     longest_log = matched;
@@ -233,6 +233,8 @@ consensus::NodeId DivergenceMonitor::pass_on_log() {
   const std::uint64_t now_ms = context_.state.now_ms();
   if (successor == 0 || status.leader != 0 || !leaderless_since_ms_) leaderless_since_ms_ = now_ms;
   leaderless_ms_ = now_ms - *leaderless_since_ms_;
+  const bool has_serving_leader = status.leader != 0 && !needs_whole_log();
+  is_needed_as_leader_ = !has_serving_leader && verdicts_.must_lead();
   return status.settled && status.transferring_to == 0 ? successor : 0;
 }
 

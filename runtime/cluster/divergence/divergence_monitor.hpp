@@ -23,8 +23,8 @@
 
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
-#include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/recovery/member_state.hpp"
+#include "runtime/recovery/verdicts.hpp"
 
 namespace lockstep::cluster {
 
@@ -55,7 +55,7 @@ class DivergenceMonitor {
     std::function<std::optional<LocalDivergence>()> find_local = {};
   };
 
-  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const SkipAgreement& skips, Options options);
+  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const Verdicts& verdicts, Options options);
 
   void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
@@ -66,17 +66,18 @@ class DivergenceMonitor {
 
   /// Fences this member, because an operator has chosen a state that differs after `batch`. Thread-safe.
   void order_fence(std::uint64_t batch) { ordered_batch_.store(batch, std::memory_order_relaxed); }
-  /// Returns true if this member is fenced and follows no leader that executes. A peer may then need any entry.
+  /// Returns true if this member is log-only and follows no leader that executes. A peer may then need any entry.
   [[nodiscard]] bool needs_whole_log() const;
   [[nodiscard]] bool may_pass_on_log_soon() const {
-    return leaderless_ms_ > timeouts_before_reopening * options_.election_ms;
+    return leaderless_ms_ > timeouts_before_reopening * options_.election_ms || is_needed_as_leader_;
   }
 
   /// Returns true if this process has found that the member must be fenced.
   [[nodiscard]] bool is_fenced() const { return is_fenced_; }
   [[nodiscard]] bool may_execute() const { return !is_fenced_ || context_.pool.committed().read() < final_batch_; }
   [[nodiscard]] bool may_lead() const {
-    return context_.is_log_only ? leaderless_ms_ > timeouts_before_leading * options_.election_ms : !is_fenced_;
+    if (!context_.is_log_only) return !is_fenced_;
+    return leaderless_ms_ > timeouts_before_leading * options_.election_ms || is_needed_as_leader_;
   }
   /// Returns true until this member has executed the break that an operator confirmed on it.
   [[nodiscard]] bool awaits_break() const { return awaits_break_; }
@@ -88,7 +89,7 @@ class DivergenceMonitor {
   void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
 
  private:
-  // A fenced member leaves these numbers of election timeouts to the voters that execute.
+  // A log-only member leaves these numbers of election timeouts to the voters that execute.
   static constexpr std::uint64_t timeouts_before_reopening = 3;
   static constexpr std::uint64_t timeouts_before_leading = 5;
 
@@ -111,7 +112,7 @@ class DivergenceMonitor {
 
   Context& context_;
   LeadershipTransfer& transfer_;
-  const SkipAgreement& skips_;
+  const Verdicts& verdicts_;
   Options options_;
   std::optional<Fence> fence_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
@@ -122,10 +123,11 @@ class DivergenceMonitor {
   std::uint64_t final_batch_ = 0;                ///< The checkpoint with which a fenced leader ends its term.
   bool is_fenced_ = false;
   bool must_transfer_ = false;
+  bool is_needed_as_leader_ = false;  ///< See Verdicts::must_lead().
   bool awaits_break_ = false;
   consensus::Term break_term_ = 0;               ///< The last term in which this member appended the break record.
   std::atomic<std::uint64_t> ordered_batch_{0};  ///< Relaxed: it publishes no data.
-  std::uint64_t leaderless_ms_ = 0;  ///< How long a fenced member has seen a voter that executes, but no leader.
+  std::uint64_t leaderless_ms_ = 0;  ///< How long a log-only member has seen a voter that executes, but no leader.
   std::optional<std::uint64_t> leaderless_since_ms_;
   DivergenceListener listener_;
   /// Diverged peers already reported to the listener. A peer is removed when it matches the majority again.

@@ -288,7 +288,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_question:
     case PeerFrameKind::term_reply:
     case PeerFrameKind::skip:
-    case PeerFrameKind::skip_vote:
+    case PeerFrameKind::crash_report:
     case PeerFrameKind::upgrade:
     case PeerFrameKind::hash_secret:
       break;
@@ -383,9 +383,9 @@ Result<Skip> read_skip(std::span<const std::byte> body) {
   return *read;
 }
 
-Result<SkipVote> read_skip_vote(std::span<const std::byte> body) {
-  const auto read = read_body<SkipVote>(body);
-  if (!read) return bad("skip vote has the wrong length");
+Result<CrashReport> read_crash_report(std::span<const std::byte> body) {
+  const auto read = read_body<CrashReport>(body);
+  if (!read) return bad("crash report has the wrong length");
   return *read;
 }
 

@@ -41,8 +41,8 @@
 ///                      batch_frames.hpp
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
-///     skip             a Skip that the cluster has decided on
-///     skip_vote        a SkipVote (skip_agreement.hpp)
+///     skip             a Skip that the cluster has committed
+///     crash_report     a CrashReport (runtime/recovery/judge.hpp)
 ///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_group.hpp)
 ///     alive            empty: keepalive
 ///
@@ -68,7 +68,7 @@
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/leadership.hpp"
-#include "runtime/crash/crash_record.hpp"
+#include "runtime/recovery/judge.hpp"
 
 namespace lockstep::cluster {
 
@@ -103,7 +103,7 @@ enum class PeerFrameKind : std::uint8_t {
   skip = 26,
   upgrade = 27,
   hash_secret = 28,
-  skip_vote = 29,
+  crash_report = 29,
   served = 30,
   fenced = 31,
 };
@@ -333,7 +333,7 @@ struct PeerMessage {
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
 [[nodiscard]] Result<HashSecret> read_hash_secret(std::span<const std::byte> body);
 [[nodiscard]] Result<Skip> read_skip(std::span<const std::byte> body);
-[[nodiscard]] Result<SkipVote> read_skip_vote(std::span<const std::byte> body);
+[[nodiscard]] Result<CrashReport> read_crash_report(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
 

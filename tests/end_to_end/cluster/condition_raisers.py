@@ -387,6 +387,20 @@ def stopping(site):
     site.start(site.subject)
 
 
+@raiser(*members)
+def awaiting_verdict(site):
+    """The subject crashes in its replay. No verdict can commit, because the other voters are down."""
+    site.open({"snapshots.on_shutdown": False})
+    site.strike("host")
+    site.stop(site.subject)
+    kill_all(site, site.other_voters())
+    with site.host_fault("crashes"):
+        site.launch(site.subject)
+        expect(site, "awaiting_verdict", besides=["no_leader"])
+    site.start(*site.other_voters())
+    site.node.wait_ready()
+
+
 @raiser()
 def replaying(site):
     """A blocked handler delays the replay."""

@@ -80,13 +80,18 @@ def halted_cluster_resumes(cluster):
         *cluster.admins(),
     )
     fails(2, [f"has halted at {invocation}"], lockstep, "recover", "skip", invocation + "0", "--admin", admin)
+    assert "principal 77 is blocked" in run(lockstep, "credentials", "block", 77, "--admin", *cluster.admins())
     skip(cluster, invocation, admin)
     assert poison_add(cluster, 1) == 2
+    assert "77" in run(lockstep, "credentials", "blocked", "--admin", *cluster.admins())
 
 
 def absent_members_agree(cluster):
+    """Node 3 stops after it has got the batch, so the others cannot rule out that it has released a result."""
+    invocation, _ = halt(cluster)
+    wait_until("all members halt", lambda: len(cluster.wait_halted()) == 3, cluster.logs)
     cluster.stop(2)
-    invocation, admin = halt(cluster)
+    admin = cluster.admin(0)
     command = (lockstep, "recover", "skip", invocation, "--admin", admin)
     cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
     fails(5, ["that principal's other requests of that type, up to batch"], *command)
@@ -140,7 +145,7 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
         return all(status.get("ready") and status["alerts"] for status in statuses)
 
     wait_until("the burst is skipped", serves_again, cluster.logs)
-    assert all(len(each) - 1 <= 3 for each in processes), processes
+    assert all(len(each) - 1 <= 1 for each in processes), processes
     assert poison_add(cluster, 1) == 2
     for i in range(3):
         cluster.change("transfer", i + 1)
@@ -151,6 +156,10 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
     cluster.stop_and_verify()
 
 
+def has_lost_contact(node):
+    return any(each["name"] == "disconnected" for each in node.status()["conditions"])
+
+
 @pytest.mark.parametrize("is_member_down", [False, True])
 def test_one_skip_rejects_a_burst_of_requests_whose_sends_crash(new_cluster, is_member_down):
     cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True)
@@ -158,19 +167,18 @@ def test_one_skip_rejects_a_burst_of_requests_whose_sends_crash(new_cluster, is_
     cluster.wait_converged()
     if is_member_down:
         cluster.stop(2)
+        cluster.wait("the others notice", lambda: all(has_lost_contact(cluster.nodes[i]) for i in (0, 1)))
 
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
     redis.send(b"".join(Redis.encode("FAULTAT", 100 + i, "message", "wild") for i in range(200)))
+    running = range(2 if is_member_down else 3)
+    wait_until(
+        "the burst is skipped",
+        lambda: cluster.restart_exited() or all(cluster.nodes[i].try_status().get("skips") for i in running),
+        cluster.logs,
+    )
     if is_member_down:
-        halted = cluster.wait_halted()[0]
-        skip(cluster, cluster.nodes[halted].status()["halted"]["invocation"], cluster.admin(halted), "--confirm")
         cluster.start(2)
-    else:
-        wait_until(
-            "the burst is skipped",
-            lambda: cluster.restart_exited() or all(node.try_status().get("skips") for node in cluster.nodes),
-            cluster.logs,
-        )
 
     assert poison_add(cluster, 1) == 2
     assert not cluster.nodes[cluster.leader()].status()["losses"]
@@ -192,21 +200,25 @@ def admin_port_reports_the_repair(node, admin):
     node.addresses = None
 
 
-def test_a_confirmed_skip_ends_a_halt_while_a_member_awaits_repair(new_cluster):
-    """The repair needs a leader, and the automatic skip needs the vote of the member under repair."""
-    cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True)
+def test_a_halted_leader_repairs_a_member(new_cluster):
+    settings = {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "node.on_crash": "halt"}
+    cluster = new_cluster(poison, settings, resp=True)
     assert poison_add(cluster, 1) == 1
     cluster.wait_converged()
     stop_and_corrupt(cluster, 2)
-    invocation, admin = halt(cluster)
+    invocation, _ = halt(cluster)
+    cluster.stop(1)
     cluster.admin_to_bind = lambda i: cluster.network.address(i, "admin")
     cluster.launch(2)
     cluster.wait_log("journal repair is waiting for a leader", 2)
     admin_port_reports_the_repair(cluster.nodes[2], cluster.admin_to_bind(2))
-    assert "node 3 did not reply" in capture(lockstep, "recover", "skip", invocation, "--admin", admin, status=5).stderr
-    skip(cluster, invocation, admin, "--confirm")
+    command = (lockstep, "recover", "skip", invocation, "--admin", cluster.admin(0))
+    assert "node 3 did not reply" in capture(*command, status=5).stderr
+
+    cluster.start(1)
+    wait_until("the repaired member halts too", lambda: len(cluster.wait_halted()) == 3, cluster.logs)
+    skip(cluster, invocation, cluster.admin(0), "--confirm")
     assert poison_add(cluster, 1) == 2
-    cluster.wait("the member is repaired", lambda: cluster.status(2)["role"] == "follower")
     cluster.wait_converged()
     cluster.stop_and_verify()
 

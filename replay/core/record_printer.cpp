@@ -171,7 +171,8 @@ nlohmann::json control_fields(const RecordView& record) {
     return {{"saves_objects", true}, {"rehashed_types", rehashed_types(payload)}};
   if (const auto seen = dismissed_by(record)) return {{"invocation", seen->text()}};
   if (kind == RecordKind::checkpoint && !payload.empty()) return {{"saves_objects", true}};
-  if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact)
+  if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact ||
+      kind == RecordKind::retry)
     return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);

@@ -233,11 +233,15 @@ bool LogAppender::run(AppendAction& action) {
     // memory, so that index must not lag far behind.
     context_.writer.set_commit_index(committed_here());
     const auto queued = context_.no_ops.find(index);
-    context_.writer.append(queued ? *queued : context_.pool.hashed_view(index),
-                           action.append.entries[action.placed].term);
+    const BatchView batch = queued ? *queued : context_.pool.hashed_view(index);
+    context_.writer.append(batch, action.append.entries[action.placed].term);
+    if (context_.writer.durability() == Durability::write && is_verdict(batch)) action.has_verdict = true;
   }
+
+  // The copies of a skip must not outlast its record.
   const auto& entries = action.append.entries;
-  const bool needs_sync = std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
+  const bool needs_sync =
+      action.has_verdict || std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
   placed_.push_back({action.append.ticket, action.append.first_index + entries.size() - 1, needs_sync});
   return true;
 }

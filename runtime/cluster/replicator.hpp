@@ -42,11 +42,11 @@
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/cluster/recovery/verdicts.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/cluster/upgrade_channel.hpp"
-#include "runtime/recovery/verdicts.hpp"
 
 namespace lockstep::cluster {
 

@@ -25,6 +25,7 @@ Result<bool> has_crash_file(Disk& disk, const std::string& directory) {
 /// Reads a record of lockstep 0.6. Its Crash lacks the last fields, and is followed by a vote on a skip.
 std::optional<CrashRecord> decode_version_1(std::span<const std::byte> stored) {
   constexpr std::size_t crash_end = offsetof(CrashRecord, crash) + offsetof(Crash, delivery);
+  constexpr std::size_t last_index_offset = crash_end + 24;
   constexpr std::size_t is_cast_offset = crash_end + 136;
   stored = stored.first(is_cast_offset + 8);
 
@@ -34,6 +35,7 @@ std::optional<CrashRecord> decode_version_1(std::span<const std::byte> stored) {
 
   record.version = CrashRecord{}.version;
   record.wait.is_waiting = stored[is_cast_offset] != std::byte{0};  // A cast vote was the same promise.
+  std::memcpy(&record.wait.handled_batch, &stored[last_index_offset], sizeof record.wait.handled_batch);
   return record;
 }
 
@@ -109,6 +111,7 @@ Result<std::unique_ptr<CrashFile>> CrashFile::open(Disk& disk, const std::string
   CrashRecord record = LOCKSTEP_TRY(read_current(disk, directory, start.conditions));
   if (start.is_standalone) record.wait = {};
   if (start.is_standalone && record.crash.invocation.id.batch > start.journal_end) record.crash = {};
+  if (record.crash.count == 0) record.conditions = start.conditions;
   const std::uint64_t skip_files = LOCKSTEP_TRY(hash_skip_files(disk, directory));
 
   const OpenMode mode =
@@ -220,7 +223,8 @@ VerdictWait CrashFile::wait() const {
 
 void CrashFile::begin_wait(std::uint64_t handled_batch, std::uint64_t crashed_batch) {
   VerdictWait& wait = record_.wait;
-  if (wait.is_waiting == 0) wait.handled_batch = std::max(wait.handled_batch, handled_batch);
+  if (wait.is_waiting == 0) wait.ordered_skip = {};
+  wait.handled_batch = std::max(wait.handled_batch, handled_batch);
   wait.is_waiting = 1;
   wait.absences = absences_at(crashed_batch);
   wait.excused |= wait.absences.nodes;

@@ -65,6 +65,22 @@ TEST_CASE("a member that has crashed waits until a later verdict, whatever else 
   CHECK(after_power_cut(disk).wait.handled_batch == 50);  // That verdict does not end the next wait.
 }
 
+TEST_CASE("an operator's order ends with its wait") {
+  MemoryDisk disk;
+  const Process process(disk, 4);
+  process.crash_in(5);
+  CrashRecord ordered = after_power_cut(disk);
+  ordered.wait.ordered_skip = {5, 0, 1};
+  ordered.checksum = xxh3_64(object_bytes(ordered).subspan(sizeof ordered.checksum));
+  disk.overwrite("/d/crashrecord", 0, object_bytes(ordered));
+
+  const Process fenced(disk, 4);
+  REQUIRE(fenced.file->wait().ordered_skip.is_valid());
+  REQUIRE(fenced.file->note_verdict(9, /*ends_wait=*/true, /*is_skip=*/false));
+  REQUIRE(fenced.file->join_wait(20, 18, 0));
+  CHECK_FALSE(fenced.file->wait().ordered_skip.is_valid());
+}
+
 TEST_CASE("a peer is absent if contact ended before the batch, until it connects again") {
   MemoryDisk disk;
   {
@@ -183,6 +199,7 @@ TEST_CASE("the crash record of lockstep 0.6 keeps its evidence, and its cast vot
   CHECK(record.crash.count == 1);
   CHECK(record.crash.delivery == 0);
   CHECK(record.wait.is_waiting == 1);
+  CHECK(record.wait.handled_batch == 6);
 }
 
 }  // namespace lockstep::crash_record_test

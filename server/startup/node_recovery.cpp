@@ -20,10 +20,10 @@
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/recovery/start_plan.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
-#include "runtime/recovery/start_plan.hpp"
 #include "runtime/storage/kept_objects.hpp"
 #include "server/startup/unfence.hpp"
 
@@ -656,7 +656,8 @@ class Startup {
 
     if (step == StartStep::retry_replay && !state->fence()) LOCKSTEP_TRY(cluster::end_fence(env_.disk(), data_));
     // The next replay may not reach this state again. The snapshot's checkpoint also lets the peers confirm the state.
-    if (is_unfenced_ && !state->is_log_only())
+    const bool has_resumed = facts.member.resumed_batch > facts.snapshot_batch;
+    if ((is_unfenced_ || has_resumed) && !state->is_log_only())
       state->execution().snapshots()->require_snapshot(state->replay_end().index + 1);
 
     LOCKSTEP_TRY(require_current_release(*state));

@@ -18,7 +18,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

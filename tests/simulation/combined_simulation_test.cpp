@@ -302,13 +302,22 @@ class Site {
     const bool commands[] = {crashes_.take_command(), divergences_.take_command(), operator_.is_commanding(),
                              std::exchange(has_commanded_, false)};
     active[Incident::command] = std::ranges::count(commands, true) != 0;
-    active[Incident::kill] = std::exchange(kills_, injector_.stats().crashes) != injector_.stats().crashes;
+    const bool has_killed = std::exchange(kills_, injector_.stats().crashes) != injector_.stats().crashes;
+    if (has_killed) has_killed_member_ = true;
 
+    bool are_all_up = true;
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
-      if (!members_.is_up(i)) continue;
+      if (!members_.is_up(i)) {
+        are_all_up = are_all_up && members_.is_retired(i);
+        continue;
+      }
       const std::optional<consensus::Status> status = members_.status(i);
       if (!status || status->recovering || status->installing) active.set(Incident::repair);
     }
+
+    // A kill lasts until all members run again.
+    active[Incident::kill] = has_killed_member_;
+    if (are_all_up) has_killed_member_ = false;
     return active;
   }
 
@@ -471,6 +480,7 @@ class Site {
   bool is_stormy_ = false;
   bool has_faults_ = false;
   bool has_commanded_ = false;
+  bool has_killed_member_ = false;
   std::uint64_t kills_ = 0;
   std::int64_t replaced_learners_ = 0;
 };

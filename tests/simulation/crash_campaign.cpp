@@ -7,9 +7,9 @@
 #include <set>
 #include <vector>
 
+#include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/cluster/replicator.hpp"
 #include "runtime/crash/crash_record.hpp"
-#include "runtime/recovery/member_state.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "test_messages_generated.h"

@@ -8,9 +8,9 @@
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/recovery/judge.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 /// Intercepts a function with the linker's --wrap option: declares the original as real_NAME and begins the wrapper.

@@ -21,10 +21,10 @@
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/source_finder.hpp"
-#include "runtime/recovery/member_state.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -81,7 +81,7 @@ class ClusterDiagnosis {
       for (const Symptom& symptom : row.conditions)
         if (row_of(symptom.condition).fails(recover_check)) members[symptom.condition].push_back(&row);
 
-    // A halted or fenced member does not lead, but that is no loss of the quorum.
+    // A halted or fenced member does not serve, but that is no loss of the quorum.
     const bool has_other_cause = members.contains(Condition::fenced) || members.contains(Condition::halted);
     if (lacks_quorum(has_other_cause) && !is_newest_state_in_memory()) {
       add_quorum_loss(members[Condition::unreachable]);

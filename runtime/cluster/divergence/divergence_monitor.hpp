@@ -23,8 +23,8 @@
 
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
-#include "runtime/recovery/member_state.hpp"
-#include "runtime/recovery/verdicts.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/verdicts.hpp"
 
 namespace lockstep::cluster {
 

@@ -13,10 +13,10 @@
 #include "journal/write/recovery.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/io/sockets.hpp"
-#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

@@ -9,8 +9,8 @@
 #include "journal/write/append_record.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/cluster/stored_log.hpp"
-#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep::force_reconfigure_test {
 

@@ -7,7 +7,7 @@
 
 #include "base/log.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

@@ -12,7 +12,7 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

@@ -42,7 +42,7 @@
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
 ///     skip             a Skip that the cluster has committed
-///     crash_report     a CrashReport (runtime/recovery/judge.hpp)
+///     crash_report     a CrashReport (runtime/cluster/recovery/judge.hpp)
 ///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_group.hpp)
 ///     alive            empty: keepalive
 ///
@@ -65,10 +65,10 @@
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
 #include "lockstep/detail/siphash.hpp"
+#include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/leadership.hpp"
-#include "runtime/recovery/judge.hpp"
 
 namespace lockstep::cluster {
 

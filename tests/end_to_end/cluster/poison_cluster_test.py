@@ -80,7 +80,7 @@ def halted_cluster_resumes(cluster):
         *cluster.admins(),
     )
     fails(2, [f"has halted at {invocation}"], lockstep, "recover", "skip", invocation + "0", "--admin", admin)
-    assert "principal 77 is blocked" in run(lockstep, "credentials", "block", 77, "--admin", *cluster.admins())
+    assert "principal 77 is blocked" in run(lockstep, "credentials", "block", "77", "--admin", *cluster.admins())
     skip(cluster, invocation, admin)
     assert poison_add(cluster, 1) == 2
     assert "77" in run(lockstep, "credentials", "blocked", "--admin", *cluster.admins())
@@ -258,6 +258,33 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
     )
     skip(cluster, invocation, cluster.admin(0), "--confirm")
     assert poison_add(cluster, 1) == 1
+    cluster.stop_and_verify()
+
+
+def test_a_member_that_has_executed_a_skipped_request_cannot_oppose_the_skip(new_cluster):
+    """The request crashes only the followers. The leader answers it, fails, and returns right after the skip."""
+    settings = {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}
+    cluster = new_cluster(poison, settings, resp=True, start=False)
+    cluster.env[0] = fixed
+    cluster.start(0, 1, 2)
+    cluster.change("transfer", 1)
+    assert poison_add(cluster, crash_value) == crash_value
+    assert cluster.wait_halted() == [1, 2]
+
+    cluster.kill(0)
+    invocation = cluster.nodes[1].status()["halted"]["invocation"]
+    command = (lockstep, "recover", "skip", invocation, "--admin", cluster.admin(1), "--confirm")
+    cluster.wait("the skip commits", lambda: capture(*command).returncode == 0)
+    cluster.launch(0)
+    unban(cluster.nodes[cluster.leader(among=(1, 2))])
+    assert poison_add(cluster, 1) == 1
+
+    cluster.wait(
+        "the old leader is fenced", lambda: poison_add(cluster, 0) and "fenced" in cluster.nodes[0].try_status()
+    )
+    run(lockstep, "recover", "unfence", "--admin", *cluster.admins())
+    cluster.wait_converged()
+    assert [poison_total(node) for node in cluster.nodes] == [1] * 3
     cluster.stop_and_verify()
 
 

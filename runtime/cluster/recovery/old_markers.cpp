@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/old_markers.hpp"
+#include "runtime/cluster/recovery/old_markers.hpp"
 
 #include <algorithm>
 #include <array>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/verdicts.hpp"
+#include "runtime/cluster/recovery/verdicts.hpp"
 
 #include <fmt/format.h>
 
@@ -9,6 +9,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "journal/read/reader.hpp"
 
 namespace lockstep::cluster {
 namespace {
@@ -23,6 +24,13 @@ constexpr std::uint64_t reopen_delay_ms = 100;
 /// How long an operator's request waits for silent members, and for its outcome.
 constexpr std::uint64_t request_patience_ms = 1200;
 constexpr std::uint64_t request_timeout_ms = 1700;
+
+/// An operator may have named an invocation of an uncommitted batch, which a leader has replaced since. Blocking.
+bool has_batch_of(const Context& context, const Skip& skip) {
+  auto reader = JournalReader::open(context.disk, context.directory, skip.invocation.batch);
+  const auto batch = reader ? reader->next().value_or(std::nullopt) : std::nullopt;
+  return batch && batch->header->chain == skip.chain;
+}
 
 }  // namespace
 
@@ -68,9 +76,13 @@ bool Verdicts::inspect(consensus::NodeId leader, const consensus::AppendRequest&
   if (!knows_earlier_commits_) learn_earlier_commits(request);
 
   const auto found = reports_.find(leader);
-  if (is_waiting() || found == reports_.end() || !may_be_passed_over(found->second)) return true;
+  if (found == reports_.end() || !may_be_passed_over(found->second)) return true;
 
+  // The verdict on an earlier crash must not end the wait of a member that has missed it.
   const CrashReport& report = found->second;
+  const std::uint64_t known_batch = std::max(wait_.handled_batch, context_.pool.committed().read());
+  if (is_waiting() && report.handled_batch <= known_batch) return true;
+
   log(LogLevel::warning, "cluster", "node {} has crashed in batch {}; waiting for the verdict", leader,
       report.crashed_batch);
   join_wait(report.handled_batch, report.crashed_batch, report.excused);
@@ -101,7 +113,10 @@ bool Verdicts::may_be_passed_over(const CrashReport& leader) const {
 void Verdicts::join_if_fenced() {
   if (!options_.is_fenced || is_waiting()) return;
 
-  const ClusterEvidence known = evidence();
+  ClusterEvidence known = evidence();
+  for (ClusterEvidence::Member& member : known.members)
+    if (member.report && member.report->handled_batch < known.verdict_batch) member.report->crashed_batch = 0;
+
   const std::uint64_t batch = known.crashed_batch();
   if (batch != 0 && known.find_executor_of(batch) == nullptr) join_wait(context_.pool.committed().read(), batch, 0);
 }
@@ -199,7 +214,10 @@ void Verdicts::send_report() {
 
 void Verdicts::on_connected(consensus::NodeId peer) {
   reports_.erase(peer);
-  for (const Skip& skip : skips_.all) context_.peers.send(peer, PeerFrameKind::skip, skip.bytes());
+
+  // lockstep 0.6 stored a skip before its record, so a file alone does not prove a commit. A leader has each record.
+  for (const Skip& skip : skips_.all)
+    if (std::ranges::count(skips_.unrecorded, skip) == 0) context_.peers.send(peer, PeerFrameKind::skip, skip.bytes());
   if (file_ == nullptr) return;
 
   contacts_ |= node_set_of(peer);
@@ -243,8 +261,10 @@ void Verdicts::append_verdict() {
   CrashVerdict verdict = judge(known);
   if (verdict.kind == CrashVerdict::Kind::none) return;
 
-  const bool skips = verdict.kind == CrashVerdict::Kind::skip;
-  LOCKSTEP_ASSERT(!skips || context_.is_log_only, "a settled leader that executes has executed each crashed batch");
+  bool skips = verdict.kind == CrashVerdict::Kind::skip;
+  if (skips && !context_.is_log_only) return;  // This leader will soon have crashed in the batch, or have executed it.
+  if (skips && verdict.skip.has_only_id()) skips = has_batch_of(context_, verdict.skip);
+
   // Cluster time stands still while no leader serves.
   if (skips && !verdict.skip.has_only_id()) verdict.skip.time_ns = context_.clock.wall_ns();
   if (!context_.sequencer.seal_verdict(skips ? &verdict.skip : nullptr)) return;
@@ -274,14 +294,13 @@ void Verdicts::note_committed(std::uint64_t committed) {
   }
 }
 
-/// A verdict that only other disks have could still be lost with Durability::write.
 void Verdicts::act() {
-  while (!unhandled_.empty() && unhandled_.front().batch <= context_.writer.durable_index()) {
+  while (!unhandled_.empty()) {
     const auto [batch, skip] = unhandled_.front();
     LOCKSTEP_ASSERT(batch <= context_.pool.committed().read(), "a member must act only on a committed verdict");
     unhandled_.pop_front();
     if (skip) adopt(*skip);
-    if (context_.state.failed() || !is_waiting()) continue;
+    if (context_.state.failed() || !is_waiting() || batch <= wait_.handled_batch) continue;
 
     const bool ends_wait = skip || !options_.is_halted;
     note_stored(file_->note_verdict(batch, ends_wait, skip.has_value()));
@@ -306,6 +325,8 @@ void Verdicts::adopt(const Skip& skip) {
 
   // The executors read the skips only at startup, so they must not receive another batch.
   if (!context_.is_log_only) context_.state.request_reopening();
+  // The skip may have removed the cause of a halt, even if its record does not end the wait.
+  if (options_.is_halted) reopen_at_ms_ = context_.state.now_ms() + reopen_delay_ms;
 }
 
 /// Returns true if this member has the skip, or will never execute a batch that it affects.
@@ -413,7 +434,6 @@ std::optional<Result<Skip>> Verdicts::try_request(Request& request) {
     Skip skip = options_.choice.by_operator().within(first_unseen, known.last_batch);
     if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
     adopt(skip);
-    reopen_at_ms_ = context_.state.now_ms() + reopen_delay_ms;
     return skip;
   }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/judge.hpp"
+#include "runtime/cluster/recovery/judge.hpp"
 
 #include <algorithm>
 #include <tuple>
@@ -51,7 +51,7 @@ bool may_skip(const ClusterEvidence& evidence, const Member& proposer) {
   if (!proposer.report || !proposer.report->proposal.is_valid()) return false;
   const CrashReport& report = *proposer.report;
   const std::uint64_t batch = report.proposal.invocation.batch;
-  if (!waits_for(evidence, proposer, batch)) return false;
+  if (!waits_for(evidence, proposer, batch) || report.proposal.end_batch() > evidence.last_batch) return false;
 
   if (report.is_confirmed != 0) return evidence.has_majority() && evidence.find_executor_of(batch) == nullptr;
   if (!is_unseen(evidence, batch)) return false;
@@ -75,7 +75,8 @@ std::optional<Skip> choose_proposal(const ClusterEvidence& evidence) {
   const auto may_have_released = [&](const Member& member) {
     return member.report && evidence.may_have_released(member, skip.invocation.batch);
   };
-  return skip.within(std::ranges::any_of(evidence.members, may_have_released) ? no_unseen_batch : 0, evidence.last_batch);
+  return skip.within(std::ranges::any_of(evidence.members, may_have_released) ? no_unseen_batch : 0,
+                     evidence.last_batch);
 }
 
 /// A retry costs each crashed member another replay, so it waits for the members that may still crash or report.

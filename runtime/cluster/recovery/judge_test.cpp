@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/judge.hpp"
+#include "runtime/cluster/recovery/judge.hpp"
 
 #include <doctest/doctest.h>
 
@@ -50,7 +50,8 @@ struct Cluster {
   ClusterEvidence evidence{.members = {}, .verdict_batch = 8, .membership_batch = 1, .last_batch = 15};
 };
 
-TEST_CASE_FIXTURE(Cluster, "a crash of all members is skipped up to the end of the log, the earliest invocation first") {
+TEST_CASE_FIXTURE(Cluster,
+                  "a crash of all members is skipped up to the end of the log, the earliest invocation first") {
   CHECK(verdict() == CrashVerdict{Kind::skip, skip_in(10, 15)});
 
   node(1).proposal = node(2).proposal = skip_in(11);
@@ -159,6 +160,10 @@ TEST_CASE_FIXTURE(Cluster, "a confirmed skip needs only a majority, of which non
 
   node(2).first_unseen = 11;
   CHECK(verdict().skip.scope() == SkipScope::invocation);
+
+  evidence.last_batch = 9;
+  CHECK(verdict().kind == Kind::none);
+  evidence.last_batch = 15;
 
   node(2).executed_batch = 10;
   CHECK(verdict().kind == Kind::none);

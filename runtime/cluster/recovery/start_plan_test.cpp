@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/start_plan.hpp"
+#include "runtime/cluster/recovery/start_plan.hpp"
 
 #include <doctest/doctest.h>
 

@@ -6,12 +6,13 @@
 /// 1. **Wait.** The crash record says that the member waits. It starts without its state, stores the log and may lead.
 /// 2. **Report.** While any member waits, each sends a CrashReport to the others.
 /// 3. **Judge.** The leader appends the verdict that judge() derives from the reports.
-/// 4. **Act.** Once a verdict has committed and is on its own disk, the member stores any skip, and replays once.
+/// 4. **Act.** Once a verdict has committed, the member stores any skip, and replays once.
 ///
 /// The invariants, which tests/models/verdicts.pml checks:
 ///
 /// * A waiting member executes nothing. Its wait is durable before it reports.
 /// * Only a committed verdict after its last report ends a wait. A halted member stays waiting after a retry.
+/// * A verdict is synced before it is acknowledged, in every durability mode.
 /// * A member's skip file is a copy of a committed record. A peer gets those copies before any batch.
 /// * A member that a verdict may pass over waits too, before it takes a batch from a waiting leader. That is a member
 ///   that the leader has reported as absent, or one that has lost its data.
@@ -33,10 +34,10 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
-#include "runtime/recovery/judge.hpp"
 
 namespace lockstep::cluster {
 

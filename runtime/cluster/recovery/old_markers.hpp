@@ -12,7 +12,7 @@
 #include <cstdint>
 #include <string>
 
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

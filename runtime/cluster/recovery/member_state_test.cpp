@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 #include <doctest/doctest.h>
 
@@ -43,7 +43,7 @@ TEST_CASE("a member's state round-trips through its record, which matches its go
   CHECK(at.read() == state);
 
   const auto bytes = at.disk.bytes("data/member");
-  CHECK(dump(bytes) == golden("runtime/recovery/golden/member_record.hex", bytes));
+  CHECK(dump(bytes) == golden("runtime/cluster/recovery/golden/member_record.hex", bytes));
 }
 
 TEST_CASE("a member record with any flipped bit or a missing end is corrupt") {
@@ -75,6 +75,7 @@ TEST_CASE("a fence ends only after an order or a successful replay, and a remova
 
   CHECK(is_valid_transition(fenced(Next::wait, Cause::replay), {}));
   CHECK(is_valid_transition(fenced(Next::wait, Cause::replay), fenced(Next::wait, Cause::replay, 32)));
+  CHECK(is_valid_transition(fenced(Next::wait), fenced(Next::wait, Cause::rebuild, 70)));
   CHECK_FALSE(is_valid_transition(fenced(Next::wait), fenced(Next::wait, Cause::majority, 32)));
   CHECK_FALSE(is_valid_transition({.is_removed = true}, {}));
   CHECK_FALSE(is_valid_transition({.resumed_batch = 2}, {.resumed_batch = 1}));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 
 #include <fmt/format.h>
 
@@ -12,7 +12,7 @@
 #include "base/log.hpp"
 #include "journal/disk/replace_file.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/recovery/old_markers.hpp"
+#include "runtime/cluster/recovery/old_markers.hpp"
 
 namespace lockstep::cluster {
 namespace {
@@ -124,6 +124,8 @@ bool is_valid_transition(const MemberState& from, const MemberState& to) {
   if (!to.fence) return may_replay_again || before == Next::load || before == Next::resume;
 
   const Next after = to.fence->next;
+  // A member executes until it has reopened, so a rebuild can still differ.
+  if (before == Next::wait && after == Next::wait && to.fence->cause == Fence::Cause::rebuild) return true;
   if (to.fence->batch != from.fence->batch) return may_replay_again && (after == Next::wait || after == Next::fetch);
   return before == Next::wait ? after != Next::load : after != Next::wait;
 }

@@ -14,8 +14,8 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/hard_state.hpp"
+#include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/crash/crash_record.hpp"
-#include "runtime/recovery/member_state.hpp"
 
 namespace lockstep {
 

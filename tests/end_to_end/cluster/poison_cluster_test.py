@@ -282,7 +282,7 @@ def test_a_member_that_has_executed_a_skipped_request_cannot_oppose_the_skip(new
     cluster.wait(
         "the old leader is fenced", lambda: poison_add(cluster, 0) and "fenced" in cluster.nodes[0].try_status()
     )
-    run(lockstep, "recover", "unfence", "--admin", *cluster.admins())
+    run(lockstep, "recover", "unfence", "--confirm", "--admin", *cluster.admins())
     cluster.wait_converged()
     assert [poison_total(node) for node in cluster.nodes] == [1] * 3
     cluster.stop_and_verify()

@@ -76,16 +76,17 @@ Result<Skip> decide_skip(cluster::Replicator& replicator, Parameters& parameters
     return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally confirm=yes");
   auto outcome = replicator.request_skip(*id, !confirm.empty());
   if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
-  return fail(ErrorCode::incomplete, "the cluster has not yet agreed to skip this invocation; run the command again");
+  return fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again");
 }
 
 /// Asks the cluster to skip a handler call that crashes the program, and waits for the decision. Returns JSON whose
-/// `outcome` is "done", "rejected" or "incomplete".
+/// `outcome` is "done", "rejected" or "incomplete". If `is_pending`, the same request may succeed after an election.
 std::string handle_skip_request(cluster::Replicator& replicator, Parameters parameters) {
   nlohmann::json page{{"schema", "lockstep.cluster.skip/1"}, {"outcome", "done"}, {"message", ""}};
   if (const auto decided = decide_skip(replicator, parameters); !decided) {
     page["outcome"] = decided.error().code == ErrorCode::usage ? "rejected" : "incomplete";
     page["message"] = decided.error().message;
+    page["is_pending"] = decided.error().code == ErrorCode::busy;
   } else {
     page["effect"] = effect_of(*decided);
     page["warning"] = remaining_risk_of(*decided);

@@ -79,10 +79,18 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   const std::string path =
       fmt::format("/cluster/skip?invocation={}{}", id.text(), options.is_confirmed ? "&confirm=yes" : "");
-  const std::string body = LOCKSTEP_TRY(admin_post(at, path, timeout_ms));
-  nlohmann::json page = parse_json(body);
-  if (!page.is_object() || page["schema"] != "lockstep.cluster.skip/1" || !page["message"].is_string())
-    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.skip/1 JSON", admin));
+
+  // The members may first have to elect a leader. Each request waits for more than a second.
+  constexpr int max_requests = 10;
+  nlohmann::json page;
+  for (int requests = 1;; ++requests) {
+    page = parse_json(LOCKSTEP_TRY(admin_post(at, path, timeout_ms)));
+    if (!page.is_object() || page["schema"] != "lockstep.cluster.skip/1" || !page["message"].is_string())
+      return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.skip/1 JSON", admin));
+    if (page["is_pending"] != true || requests == max_requests) break;
+    if (requests == 1) fmt::print(stderr, "waiting for the members to commit the skip\n");
+  }
+
   if (page["outcome"] != "done")
     return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
                 fmt::format("{}: {}", admin, page["message"].get<std::string>()));

@@ -460,8 +460,9 @@ std::unexpected<Error> Verdicts::explain_refusal(const ClusterEvidence& evidence
   if (!evidence.has_majority())
     return fail(ErrorCode::incomplete,
                 fmt::format("{} did not reply; start at least a majority of the voters", join(silent, " and ")));
-  if (request_->is_confirmed || (silent.empty() && unsure.empty()))
-    return fail(ErrorCode::incomplete, "the members have not committed the skip yet; run the command again");
+  const bool is_allowed = judge(evidence).kind == CrashVerdict::Kind::skip;
+  if (request_->is_confirmed || is_allowed || (silent.empty() && unsure.empty()))
+    return fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again");
 
   const Skip skip = options_.choice.by_operator().within(unsure.empty() ? 0 : no_unseen_batch, evidence.last_batch);
   const std::string coverage = fmt::format("; the skip {}, up to batch {}", effect_of(skip), skip.end_batch());

@@ -263,7 +263,7 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
 
 def test_a_member_that_has_executed_a_skipped_request_cannot_oppose_the_skip(new_cluster):
     """The request crashes only the followers. The leader answers it, fails, and returns right after the skip."""
-    settings = {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}
+    settings = {"cluster.election_ms": 2000, "genesis.checkpoint_interval": 1}  # The command must await an election.
     cluster = new_cluster(poison, settings, resp=True, start=False)
     cluster.env[0] = fixed
     cluster.start(0, 1, 2)
@@ -273,8 +273,7 @@ def test_a_member_that_has_executed_a_skipped_request_cannot_oppose_the_skip(new
 
     cluster.kill(0)
     invocation = cluster.nodes[1].status()["halted"]["invocation"]
-    command = (lockstep, "recover", "skip", invocation, "--admin", cluster.admin(1), "--confirm")
-    cluster.wait("the skip commits", lambda: capture(*command).returncode == 0)
+    run(lockstep, "recover", "skip", invocation, "--admin", cluster.admin(1), "--confirm")
     cluster.launch(0)
     unban(cluster.nodes[cluster.leader(among=(1, 2))])
     assert poison_add(cluster, 1) == 1

@@ -93,7 +93,6 @@ runtime_cold_sources = files(
   'core/handler_list.cpp',
   'core/placement.cpp',
   'core/upgrade_record.cpp',
-  'cluster/recovery/judge.cpp',
   'cluster/recovery/member_state.cpp',
   'cluster/recovery/old_markers.cpp',
   'cluster/recovery/start_plan.cpp',
@@ -166,6 +165,7 @@ execution_sources = files(
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these are a unit of their own.
 runtime_wrapped_sources = files(
+  'cluster/recovery/judge.cpp',
   'cluster/divergence/checkpoint_agreement.cpp',
   'cluster/read_index.cpp',
   'crash/crash_record.cpp',

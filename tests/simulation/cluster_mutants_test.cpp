@@ -51,8 +51,9 @@ std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   return verdict(members.oracle());
 }
 
+template <std::uint32_t size>
 std::string slow_replay(std::uint64_t seed, const EngineFaults& /*faults*/) {
-  const CrashOutcome outcome = run_slow_replay(seed, 0);
+  const CrashOutcome outcome = run_slow_replay(seed, size);
   return outcome.broken.empty() ? std::string() : fmt::format("{}\n{}", outcome.broken, outcome.violation);
 }
 
@@ -120,8 +121,8 @@ std::vector<Mutant> mutants() {
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
       mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
-      mutant_in_node("skips a batch that was released", NodeBug::skip_released_batch, changed_results, slow_replay),
-      mutant_in_node("trusts an unsynced crash record", NodeBug::trust_unsynced_file, changed_results, slow_replay),
+      mutant_in_node("skips a batch that was released", NodeBug::skip_released_batch, changed_results, slow_replay<3>),
+      mutant_in_node("trusts an unsynced crash record", NodeBug::trust_unsynced_file, changed_results, slow_replay<0>),
   };
 }
 

@@ -708,7 +708,7 @@ TEST_CASE("a learner that outlives a loss is replaced") {
 }
 
 TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
-  require_scenario(10, [](std::uint64_t seed) {
+  require_scenario(41, [](std::uint64_t seed) {
     Coverage coverage;
     CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(hosted_objects), coverage) == "");
     return coverage.totals["rebuilt_digests"] != 0;

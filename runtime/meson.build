@@ -70,7 +70,7 @@ runtime_cold_sources = files(
   'authentication/credentials_file.cpp',
   'authentication/key_refresher.cpp',
   'authentication/token_verifier.cpp',
-  'cluster/divergence/divergence_monitor.cpp',
+  'cluster/recovery/divergence_monitor.cpp',
   'cluster/health/corruption_response.cpp',
   'cluster/membership/force_reconfigure.cpp',
   'cluster/membership/membership_changer.cpp',
@@ -166,7 +166,7 @@ execution_sources = files(
 # between object files, so these are a unit of their own.
 runtime_wrapped_sources = files(
   'cluster/recovery/judge.cpp',
-  'cluster/divergence/checkpoint_agreement.cpp',
+  'cluster/recovery/checkpoint_agreement.cpp',
   'cluster/read_index.cpp',
   'crash/crash_record.cpp',
   'sequencer/cluster_clock.cpp',
@@ -189,7 +189,7 @@ runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_d
 
 # Each of these three lists is a unit.
 runtime_cluster_tests = files(
-  'cluster/divergence/checkpoint_agreement_test.cpp',
+  'cluster/recovery/checkpoint_agreement_test.cpp',
   'cluster/recovery/judge_test.cpp',
   'cluster/recovery/member_state_test.cpp',
   'cluster/recovery/start_plan_test.cpp',

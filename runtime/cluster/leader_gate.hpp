@@ -10,10 +10,10 @@
 #include <cstdint>
 
 #include "runtime/cluster/context.hpp"
-#include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/recovery/divergence_monitor.hpp"
 #include "runtime/cluster/transport/clock_watch.hpp"
 
 namespace lockstep::cluster {

@@ -33,7 +33,6 @@
 
 #include "runtime/cluster/append_sender.hpp"
 #include "runtime/cluster/context.hpp"
-#include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/hash_secret_agreement.hpp"
 #include "runtime/cluster/health/corruption_response.hpp"
 #include "runtime/cluster/health/progress_monitor.hpp"
@@ -42,6 +41,7 @@
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/cluster/recovery/divergence_monitor.hpp"
 #include "runtime/cluster/recovery/verdicts.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"

@@ -6,8 +6,8 @@
 
 #include "base/audit.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/recovery/checkpoint_agreement.hpp"
 #include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/executor/executor.hpp"

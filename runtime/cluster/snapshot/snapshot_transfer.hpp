@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
-#include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/recovery/divergence_monitor.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 
 namespace lockstep::cluster {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/recovery/checkpoint_agreement.hpp"
 
 #include <doctest/doctest.h>
 

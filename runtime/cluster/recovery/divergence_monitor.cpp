@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/recovery/divergence_monitor.hpp"
 
 #include <fmt/format.h>
 

@@ -96,6 +96,8 @@ runtime_cold_sources = files(
   'cluster/recovery/member_state.cpp',
   'cluster/recovery/old_markers.cpp',
   'cluster/recovery/start_plan.cpp',
+  'cluster/recovery/start_steps.cpp',
+  'cluster/recovery/unfence_plan.cpp',
   'cluster/recovery/verdicts.cpp',
   'crash/backtrace.cpp',
   'crash/bans.cpp',
@@ -165,8 +167,9 @@ execution_sources = files(
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these are a unit of their own.
 runtime_wrapped_sources = files(
-  'cluster/recovery/judge.cpp',
   'cluster/recovery/checkpoint_agreement.cpp',
+  'cluster/recovery/epochs.cpp',
+  'cluster/recovery/judge.cpp',
   'cluster/read_index.cpp',
   'crash/crash_record.cpp',
   'sequencer/cluster_clock.cpp',
@@ -190,6 +193,7 @@ runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_d
 # Each of these three lists is a unit.
 runtime_cluster_tests = files(
   'cluster/recovery/checkpoint_agreement_test.cpp',
+  'cluster/recovery/epochs_test.cpp',
   'cluster/recovery/judge_test.cpp',
   'cluster/recovery/member_state_test.cpp',
   'cluster/recovery/start_plan_test.cpp',

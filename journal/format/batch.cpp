@@ -120,6 +120,7 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
 }
 
 std::optional<HistoryBreak> break_in(const RecordView& record) {
+  if (const auto skip = skipped_by(record); skip && skip->history_break.exists()) return skip->history_break;
   return record.header->kind == RecordKind::history_break ? HistoryBreak::decode(record.payload) : std::nullopt;
 }
 

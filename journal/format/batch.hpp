@@ -161,10 +161,14 @@ class RecordCursor {
   const auto record = RecordCursor(batch.payload).next();
   return record && (record->header->kind == RecordKind::skip || record->header->kind == RecordKind::retry);
 }
+/// Returns true if the batch's only record is a verdict or a break.
+[[nodiscard]] inline bool is_decision(const BatchView& batch) {
+  return batch.header->record_count == 1 && (is_verdict(batch) || is_only(batch, RecordKind::history_break));
+}
 /// Returns nullopt unless the record, or the batch's only record, is a valid skip record.
 [[nodiscard]] std::optional<Skip> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<Skip> skipped_by(const BatchView& batch);
-/// Returns nullopt unless the record is a valid break record.
+/// Returns nullopt unless the record is a valid break record, or a skip record with a break.
 [[nodiscard]] std::optional<HistoryBreak> break_in(const RecordView& record);
 
 /// A batch together with its Raft metadata, which the chain hash does not cover.

@@ -155,7 +155,7 @@ struct HardState {
   std::uint64_t witness_id = 0;
   /// If not 0, the cluster may have lost acknowledged batches after this one. An operator's shutdown resets it.
   std::uint64_t resumed_after_index = 0;
-  /// The last break that an operator confirmed on this node. The node serves only once its journal has that break.
+  /// The last break for which this node has changed its files. The node serves only once it has executed that break.
   HistoryBreak confirmed_break;
   std::uint8_t zero2[3584 - 2384] = {};
   AcknowledgedIndexes acknowledged = {};

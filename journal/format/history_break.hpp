@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A break in the history: the state that clients had seen was lost, and an operator confirmed another one. A break
-/// record holds this struct, and so does each later snapshot. Layout, with byte offsets:
+/// A break in the history: an operator has confirmed another state than the one that clients may have seen. A break
+/// record or a skip record holds this struct, and so does each later snapshot. The batches after `last_batch` are a new
+/// *epoch* (runtime/cluster/recovery/epochs.hpp). Layout, with byte offsets:
 ///
 ///      0             8           16           24
 ///     +-------------+-----------+------------+

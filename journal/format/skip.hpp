@@ -6,6 +6,7 @@
 /// restore may begin or end inside it. runtime/crash/skip_policy.hpp chooses what a skip covers.
 ///
 /// The size of a stored skip is its version: lockstep 0.2 stored 16 bytes, and lockstep 0.3 to 0.6 stored 96.
+/// A skip now has 176 bytes, or 200 with a break.
 
 #include <algorithm>
 #include <array>
@@ -18,6 +19,7 @@
 #include <string_view>
 #include <vector>
 
+#include "journal/format/history_break.hpp"
 #include "journal/format/invocation_id.hpp"
 #include "lockstep/detail/digest.hpp"
 
@@ -121,6 +123,8 @@ struct Skip {
   std::uint8_t zero[4] = {};
   CrashSource source = {};
 
+  HistoryBreak history_break = {};  ///< Set if clients may have seen results that the skip changes.
+
   [[nodiscard]] SkipScope scope() const {
     if (stated_scope != SkipScope::unstated) return stated_scope;
     if (has_only_id()) return SkipScope::invocation;
@@ -172,11 +176,13 @@ struct Skip {
   }
 
   [[nodiscard]] bool is_valid() const {
+    if (history_break.exists() && !history_break.covers(invocation.batch)) return false;
     return invocation.is_valid() && invocation.batch <= end_batch() && stated_scope <= SkipScope::saves;
   }
   /// Returns the stored form. A skip of an earlier version keeps its size, and so the name of its file.
   [[nodiscard]] std::span<const std::byte> bytes() const {
-    const std::size_t size = stated_scope == SkipScope::unstated ? offsetof(Skip, delivery) : sizeof(Skip);
+    std::size_t size = stated_scope == SkipScope::unstated ? offsetof(Skip, delivery) : offsetof(Skip, history_break);
+    if (history_break.exists()) size = sizeof(Skip);
     return {reinterpret_cast<const std::byte*>(this), size};
   }
   /// Returns nullopt if `stored` is not a valid skip of any version.
@@ -191,8 +197,9 @@ struct Skip {
 
   friend bool operator==(const Skip&, const Skip&) = default;
 };
-static_assert(sizeof(Skip) == 176 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
+static_assert(sizeof(Skip) == 200 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
 static_assert(offsetof(Skip, request) == 56 && offsetof(Skip, time_ns) == 72 && offsetof(Skip, build) == 80);
 static_assert(offsetof(Skip, delivery) == 96 && offsetof(Skip, stated_scope) == 104 && offsetof(Skip, source) == 112);
+static_assert(offsetof(Skip, history_break) == 176);
 
 }  // namespace lockstep

@@ -88,11 +88,6 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 
 }  // namespace
 
-void Skips::note_record(const Skip& skip, std::uint64_t index) {
-  std::erase(unrecorded, skip);
-  if (skip.is_by_operator()) record_batches.emplace(std::pair(skip.invocation, skip.delivery), index);
-}
-
 std::optional<InvocationId> unbanned_by(const RecordView& record) {
   if (record.header->kind != RecordKind::unban || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
   return *reinterpret_cast<const InvocationId*>(record.payload.data());
@@ -103,12 +98,9 @@ Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directo
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
   const std::uint64_t recorded_batch = start_hints_of(oldest.hard_state()).recorded_skips.last_batch;
   std::uint64_t first = UINT64_MAX;
-  for (const auto& [path, skip] : files) {
-    // Until a snapshot follows an operator's skip, its record tells which hashes of the peers are void.
-    const bool is_compared = skip.is_by_operator() && skip.invocation.batch > oldest.hard_state().snapshot_index;
-    if (skip.end_batch() > oldest.position().index && (skip.invocation.batch > recorded_batch || is_compared))
+  for (const auto& [path, skip] : files)
+    if (skip.end_batch() > oldest.position().index && skip.invocation.batch > recorded_batch)
       first = std::min(first, skip.invocation.batch);
-  }
   return first;
 }
 
@@ -146,7 +138,7 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
     // A later leader may still replace a record that has not committed.
     if (!has_file && oldest.hard_state().is_member() && index > reader.commit_index()) continue;
     if (!has_file) skips.all.push_back(skip);
-    skips.note_record(skip, index);
+    std::erase(skips.unrecorded, skip);
   }
   std::ranges::sort(skips.all, {}, [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(skip.bytes())); });
   return skips;
@@ -172,6 +164,24 @@ Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, 
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) return reader.position().index;
   }
+}
+
+Result<HistoryBreak> break_over(Disk& disk, const std::string& directory, std::uint64_t first, std::uint64_t last) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, first));
+  const auto batch = LOCKSTEP_TRY(reader.next());
+  if (!batch || batch->header->index != first)
+    return fail(ErrorCode::incomplete, fmt::format("{}: the journal does not contain batch {}", directory, first));
+  return HistoryBreak{first - 1, batch->header->first_seq - 1, last};
+}
+
+Result<std::vector<HistoryBreak>> read_skip_breaks(Disk& disk, const std::string& directory) {
+  const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
+  std::vector<HistoryBreak> breaks;
+  for (const auto& [path, skip] : files)
+    if (skip.history_break.exists()) breaks.push_back(skip.history_break);
+
+  std::ranges::sort(breaks, {}, &HistoryBreak::last_batch);
+  return breaks;
 }
 
 Result<std::uint64_t> hash_skip_files(Disk& disk, const std::string& directory) {
@@ -200,7 +210,8 @@ Result<void> remove_foreign_skips(Disk& disk, const std::string& directory, std:
 }
 
 Result<Skip> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
-                          const CrashEvidence& evidence, bool is_confirmed) {
+                          const CrashEvidence& evidence, bool is_confirmed,
+                          const std::function<void(const HistoryBreak&)>& on_break) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
@@ -226,18 +237,21 @@ Result<Skip> skip_offline(Disk& disk, const std::string& directory, const Invoca
     return fail(ErrorCode::usage, fmt::format("{}: no crash is recorded for invocation {}; the node has halted at {}",
                                               directory, id.text(), evidence.halted_at->text()));
 
+  const std::uint64_t last_batch = LOCKSTEP_TRY(find_last_batch(disk, directory, id.batch));
   const Result<void> unseen = require_unseen(disk, directory, state, id, evidence);
-  if (!unseen && !is_confirmed) return std::unexpected(unseen.error());
+  HistoryBreak needed_break;
+  if (!unseen) {
+    const std::uint64_t break_end = std::max(last_batch, state.confirmed_break.last_batch + 1);
+    needed_break = LOCKSTEP_TRY(break_over(disk, directory, id.batch, break_end));
+    if (on_break) on_break(needed_break);
+    if (!is_confirmed) return std::unexpected(unseen.error());
+  }
 
   if (state.is_member()) return Skip{id, *chain};
 
   Skip skip = has_proposal ? evidence.proposal : Skip{id, *chain};
-  if (unseen) {
-    skip.extend_to(LOCKSTEP_TRY(find_last_batch(disk, directory, id.batch)));
-  } else {
-    skip.narrow();
-    LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, id.batch - 1));
-  }
+  unseen ? skip.extend_to(last_batch) : skip.narrow();
+  skip.history_break = needed_break;
   LOCKSTEP_TRY(store_skip(disk, directory, skip));
   return skip;
 }
@@ -245,7 +259,7 @@ Result<Skip> skip_offline(Disk& disk, const std::string& directory, const Invoca
 std::unexpected<Error> needs_confirmation(const InvocationId& id, const std::string& reason) {
   return fail(ErrorCode::usage,
               fmt::format("clients may have seen results of batch {}: {}; skipping invocation {} could change those "
-                          "results; start a build that does not crash, or pass --confirm and then start a new backup",
+                          "and all later results; start a build that does not crash, or pass --confirm",
                           id.batch, reason, id.text()));
 }
 

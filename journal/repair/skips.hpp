@@ -11,10 +11,9 @@
 /// All functions are stateless and blocking.
 
 #include <cstdint>
-#include <map>
+#include <functional>
 #include <optional>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "base/error.hpp"
@@ -29,12 +28,6 @@ struct Skips {
   std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
   std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
   std::vector<InvocationId> unbanned = {};  ///< From the unban records.
-  /// For each skip of an operator, by its invocation and delivery, the batch of its first record. No member executes
-  /// that batch without the skip.
-  std::map<std::pair<InvocationId, std::uint64_t>, std::uint64_t> record_batches = {};
-
-  /// Notes that batch `index` has a record of `skip`.
-  void note_record(const Skip& skip, std::uint64_t index);
 };
 
 /// A skip record or a retry record.
@@ -49,6 +42,13 @@ struct CommittedVerdict {
 
 /// Returns the end of the journal, which is read from batch `from_index` on.
 [[nodiscard]] Result<std::uint64_t> find_last_batch(Disk& disk, const std::string& directory, std::uint64_t from_index);
+
+/// Returns the break that covers the batches from `first` to `last`. Fails if the journal lacks batch `first`.
+[[nodiscard]] Result<HistoryBreak> break_over(Disk& disk, const std::string& directory, std::uint64_t first,
+                                              std::uint64_t last);
+
+/// Returns the breaks in the `skip-*` files, oldest first.
+[[nodiscard]] Result<std::vector<HistoryBreak>> read_skip_breaks(Disk& disk, const std::string& directory);
 
 /// Returns a hash of the names of the `skip-*` files, which is 0 if there are none.
 [[nodiscard]] Result<std::uint64_t> hash_skip_files(Disk& disk, const std::string& directory);
@@ -81,11 +81,12 @@ struct CrashEvidence {
 };
 
 /// Stores an operator's skip in the directory of a stopped node, and returns it. The node should be standalone, have
-/// halted at `id`, and have released nothing of its batch. Otherwise the skip needs `is_confirmed`, covers only the
-/// invocation, and deletes the recorded hashes that it changes. A member stores nothing, because its cluster must
-/// commit the skip first (CrashFile::order_skip()).
+/// halted at `id`, and have released nothing of its batch. Otherwise the skip has a break, which `on_break` receives
+/// first. Such a skip needs `is_confirmed`, and covers only the invocation. A member stores nothing, because its
+/// cluster must commit the skip first (CrashFile::order_skip()).
 [[nodiscard]] Result<Skip> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
-                                        const CrashEvidence& evidence, bool is_confirmed = false);
+                                        const CrashEvidence& evidence, bool is_confirmed = false,
+                                        const std::function<void(const HistoryBreak&)>& on_break = {});
 
 /// Returns the error for a skip that needs the operator's confirmation. `reason` says who may have seen the batch.
 [[nodiscard]] std::unexpected<Error> needs_confirmation(const InvocationId& id, const std::string& reason);

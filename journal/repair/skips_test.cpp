@@ -185,7 +185,7 @@ TEST_CASE("a message that did not crash the node cannot be skipped") {
   CHECK(read_skips(disk, "/j")->all.empty());
 }
 
-TEST_CASE("an executed message cannot be skipped") {
+TEST_CASE("only a break skips an executed message") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   {
@@ -198,9 +198,11 @@ TEST_CASE("an executed message cannot be skipped") {
   }
   CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6), 1}).error().message.find("was executed") !=
         std::string::npos);
-  CHECK(skip_offline(disk, "/j", first_in(7), {first_in(7), 1}));
-  CHECK(skip_offline(disk, "/j", first_in(6), {}, true));
-  CHECK(read_hash_log(disk, "/j")->entries.empty());
+  CHECK_FALSE(must(skip_offline(disk, "/j", first_in(7), {first_in(7), 1}, true)).history_break.exists());
+
+  const HistoryBreak expected{5, history[5].first_seq - 1, 10};
+  CHECK(must(skip_offline(disk, "/j", first_in(6), {}, true)).history_break == expected);
+  CHECK(must(read_skip_breaks(disk, "/j")) == std::vector{expected});
 }
 
 TEST_CASE("skipping a message is rejected if the state hash log is missing") {

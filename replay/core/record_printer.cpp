@@ -164,7 +164,7 @@ nlohmann::json control_fields(const RecordView& record) {
                           {"kinds", ban.kinds}});
     return {{"handlers", handlers}};
   }
-  if (const auto found = break_in(record)) return *found;
+  if (const auto found = break_in(record); found && kind != RecordKind::skip) return *found;
   if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
   if (kind == RecordKind::checkpoint && payload.size() > 1)
@@ -182,8 +182,10 @@ nlohmann::json control_fields(const RecordView& record) {
     if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
   }
   if (const auto skip = skipped_by(record)) {
-    if (skip->has_only_id()) return {{"invocation", skip->invocation.text()}};
-    return {{"invocation", skip->invocation.text()}, {"last_batch", skip->last_batch}, {"effect", effect_of(*skip)}};
+    nlohmann::json fields{{"invocation", skip->invocation.text()}};
+    if (!skip->has_only_id()) fields.update({{"last_batch", skip->last_batch}, {"effect", effect_of(*skip)}});
+    if (skip->history_break.exists()) fields["break"] = skip->history_break;
+    return fields;
   }
   return nullptr;
 }

@@ -235,13 +235,13 @@ bool LogAppender::run(AppendAction& action) {
     const auto queued = context_.no_ops.find(index);
     const BatchView batch = queued ? *queued : context_.pool.hashed_view(index);
     context_.writer.append(batch, action.append.entries[action.placed].term);
-    if (context_.writer.durability() == Durability::write && is_verdict(batch)) action.has_verdict = true;
+    if (context_.writer.durability() == Durability::write && is_decision(batch)) action.has_decision = true;
   }
 
-  // The copies of a skip must not outlast its record.
+  // What a member stores because of a decision must not outlast the record.
   const auto& entries = action.append.entries;
-  const bool needs_sync =
-      action.has_verdict || std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
+  const bool needs_sync = action.has_decision ||
+                          std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
   placed_.push_back({action.append.ticket, action.append.first_index + entries.size() - 1, needs_sync});
   return true;
 }

@@ -95,7 +95,7 @@ class LogAppender {
     bool conflicts_truncated = false;               ///< True once conflicting entries, if any, are being truncated.
     std::vector<BatchView> batches = {};            ///< Batches received from the leader; empty if this node leads.
     std::vector<std::vector<std::byte>> kept = {};  ///< Copies of `batches` that outlive the receive buffer.
-    bool has_verdict = false;                       ///< Tracked only with Durability::write.
+    bool has_decision = false;                      ///< Tracked only with Durability::write.
   };
   struct VoteAction {
     consensus::HardVote vote;

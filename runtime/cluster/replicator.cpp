@@ -51,6 +51,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.executed_batch),
       upgrades_(context_, snapshots_),
       hash_secret_(context_, options.initial_members) {
+  verdicts_.on_break(std::bind_front(&DivergenceMonitor::on_skip_break, &divergence_));
   enforce_bans();
 }
 
@@ -246,6 +247,9 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
       return {};
     case PeerFrameKind::crash_report:
       verdicts_.on_report(peer, LOCKSTEP_TRY(read_crash_report(body)));
+      return {};
+    case PeerFrameKind::epoch:
+      divergence_.epochs().on_report(peer, LOCKSTEP_TRY(read_epoch_report(body)));
       return {};
     case PeerFrameKind::progress:
       progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));

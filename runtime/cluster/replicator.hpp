@@ -80,13 +80,16 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void take_checkpoint(const Checkpoint& checkpoint, bool is_served) {
     divergence_.take_checkpoint(checkpoint, is_served);
   }
-  /// Use these two results on the replicator's thread, or after it has stopped.
+  /// Use these three results on the replicator's thread, or after it has stopped.
   [[nodiscard]] const ServedBatches& served() const { return context_.served; }
+  [[nodiscard]] std::uint64_t last_served() const { return divergence_.last_served(); }
   [[nodiscard]] const std::optional<Fence>& fence() const { return divergence_.fence(); }
-  /// See CorruptionResponse. Has the thread rule of the two functions above.
+  /// See CorruptionResponse. Has the thread rule of the functions above.
   [[nodiscard]] bool has_only_copy() const { return corruption_.has_only_copy(); }
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
+  /// Returns the last break that this member knows to have committed, or zeros. Thread-safe.
+  [[nodiscard]] HistoryBreak last_break() const { return divergence_.epochs().published_break(); }
   /// See DivergenceMonitor::order_fence(). Thread-safe.
   void order_fence(std::uint64_t batch) { divergence_.order_fence(batch); }
 
@@ -96,7 +99,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool is_drained();
 
   /// Asks the cluster to skip a handler call that crashes the program. See Verdicts::request(). Thread-safe.
-  [[nodiscard]] std::future<Result<Skip>> request_skip(const InvocationId& id, bool is_confirmed) {
+  [[nodiscard]] std::future<SkipAnswer> request_skip(const InvocationId& id, bool is_confirmed) {
     return verdicts_.request(id, is_confirmed);
   }
 

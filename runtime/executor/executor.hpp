@@ -185,7 +185,7 @@ class Executor {
   void run_lookup(const RecordView& record);
   void run_resolve(const RecordView& record);
   void run_compact(const RecordView& record);
-  void run_break(const HistoryBreak& next);
+  void run_break(const RecordView& record);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
   void notify(std::uint64_t session, RouteId route, SessionEvent event);

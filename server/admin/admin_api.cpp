@@ -68,26 +68,30 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   return reply("done", fmt::format("cluster time moved forward by {} s", ahead_s));
 }
 
-Result<Skip> decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
+cluster::SkipAnswer decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
   constexpr std::chrono::milliseconds patience(1800);  // The HTTP server closes a connection after two seconds.
   const auto id = InvocationId::parse(parameters["invocation"]);
   const std::string& confirm = parameters["confirm"];
   if (!id || parameters.size() != 2 || (!confirm.empty() && confirm != "yes"))
-    return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally confirm=yes");
+    return {fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally confirm=yes")};
+
   auto outcome = replicator.request_skip(*id, !confirm.empty());
   if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
-  return fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again");
+  return {fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again")};
 }
 
 /// Asks the cluster to skip a handler call that crashes the program, and waits for the decision. Returns JSON whose
 /// `outcome` is "done", "rejected" or "incomplete". If `is_pending`, the same request may succeed after an election.
 std::string handle_skip_request(cluster::Replicator& replicator, Parameters parameters) {
   nlohmann::json page{{"schema", "lockstep.cluster.skip/1"}, {"outcome", "done"}, {"message", ""}};
-  if (const auto decided = decide_skip(replicator, parameters); !decided) {
+  const auto [decided, needs_confirmation] = decide_skip(replicator, parameters);
+  if (!decided) {
     page["outcome"] = decided.error().code == ErrorCode::usage ? "rejected" : "incomplete";
     page["message"] = decided.error().message;
     page["is_pending"] = decided.error().code == ErrorCode::busy;
+    page["needs_confirmation"] = needs_confirmation;
   } else {
+    if (decided->history_break.exists()) page["break"] = decided->history_break;
     page["effect"] = effect_of(*decided);
     page["warning"] = remaining_risk_of(*decided);
   }

@@ -74,6 +74,8 @@ void BundleSaver::write(const cluster::DivergenceAlarm& alarm, const Evidence& e
     return log(LogLevel::error, "cluster",
                "cannot save a complete divergence bundle: {}; pass the data directory {} to `replay bisect` instead",
                path.error().message, config_.data);
+  if (alarm.peer == 0) return log(LogLevel::error, "cluster", "saved a divergence bundle in {}", *path);
+
   // The suggested command uses a wildcard for the peer's bundle. Its name is unknown, because the peer may have
   // detected the divergence at another batch.
   log(LogLevel::error, "cluster",

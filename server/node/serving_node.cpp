@@ -639,7 +639,7 @@ void ServingNode::save_raft_entries() {
 /// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.
 bool ServingNode::must_save_state() const {
   if (state_->execution().corruption().is_raised()) return false;
-  if (const auto& fence = log_->replicator().fence()) return log_->replicator().served().last > fence->equal_batch;
+  if (const auto& fence = log_->replicator().fence()) return log_->replicator().last_served() > fence->equal_batch;
   return config_.snapshot_on_shutdown && !wants_reopening();
 }
 

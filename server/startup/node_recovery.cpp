@@ -21,6 +21,7 @@
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/recovery/start_plan.hpp"
+#include "runtime/cluster/recovery/start_steps.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
@@ -87,11 +88,13 @@ std::uint64_t find_saved_index(const NodeEnvironment& env, const HardState& stat
                          state.recovery_state == RecoveryState::normal;
   const auto indexes = list_snapshots(disk, data);
   if (!continues || !indexes || indexes->empty() || indexes->front() <= state.snapshot_index) return 0;
+
   const auto summary_of = [&](std::uint64_t index) {
     return read_snapshot_summary(disk, data + "/" + snapshot_name(index));
   };
   // The listed snapshot remains the one for peers, and the one to fall back on.
   if (state.snapshot_index != 0 && !summary_of(state.snapshot_index)) return 0;
+
   const auto saved = summary_of(indexes->front());
   const auto hashes = read_hash_log(disk, data);
   const HashEntry* const recorded = hashes ? hashes->find(indexes->front()) : nullptr;
@@ -102,6 +105,7 @@ std::uint64_t find_saved_index(const NodeEnvironment& env, const HardState& stat
 std::vector<consensus::Entry> find_saved_entries(const NodeEnvironment& env, const HardState& state) {
   const std::uint64_t index = find_saved_index(env, state);
   if (index == 0) return {};
+
   auto entries = cluster::read_saved_log(env.disk(), env.config.data, state, index);
   if (entries) return std::move(*entries);
   log(LogLevel::warning, "node", "{}; reading the Raft entries from the journal instead", entries.error().message);
@@ -132,6 +136,7 @@ Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, 
         start.error().message);
     return std::nullopt;
   }
+
   if (!start) return std::unexpected(start.error());
   // The Raft log cannot continue from a snapshot that is older than its first entry.
   const auto base = log_base_of(state);
@@ -170,6 +175,7 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
     const auto* const newest = history.newest();
     is_only_member = newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id();
   }
+
   if (!is_only_member)
     return fail(
         ErrorCode::incompatible,
@@ -203,6 +209,7 @@ bool is_restored(const HardState& state) {
 Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
   const auto state = load_hard_state(disk, config.data);
   if (!state || state->is_member()) return false;  // Recovery reports any error.
+
   const bool has_name = cluster::cluster_id_of(config.cluster_name) == state->cluster_id;
   if (has_name && (is_restored(*state) || (members.size() == 1 && config.cluster_node == state->node_id())))
     return true;
@@ -236,6 +243,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
                 directory +
                     ": cannot found a cluster without a current snapshot; start the node without [cluster], run "
                     "`lockstep cluster snapshot`, and try again");
+
   const std::vector<std::byte> membership = cluster::encode(members);
   const RecordHeader record{.kind = RecordKind::membership};
   // An earlier attempt may have stopped after it had appended the membership.
@@ -246,6 +254,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
                 directory +
                     ": has served since it was restored, so its copies may differ; restore it again, or list only this "
                     "node in [cluster] members and add the others with `lockstep cluster add`");
+
   state.founder_id = env.config.cluster_node;
   const RecordedSkips recorded_skips = start_hints_of(state).recorded_skips;
   state.config_bytes = 0;
@@ -254,6 +263,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
   state.term = members.size() > 1 ? 1 : std::max<std::uint64_t>(state.term, 1) + 1;
   state.voted_for = 0;
   LOCKSTEP_TRY(journal.hard_state.store(state));
+
   const DirectoryLock lock = std::move(journal.lock);
   const JournalOptions options{.segment_bytes = env.config.segment_bytes,
                                .max_batch_bytes = env.config.max_batch_bytes,
@@ -262,6 +272,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
   if (!has_membership || members.size() == 1)
     LOCKSTEP_TRY(append_record(env.reactor().blocking_disk(), std::move(journal), record, membership, 0,
                                env.application.schema(), options, state.term));
+
   auto file = LOCKSTEP_TRY(HardStateFile::open(env.disk(), directory));
   state = file.value();
   state.flags |= hard_state_is_member;
@@ -358,6 +369,7 @@ Result<Recovered> recover_needed_journal(const NodeEnvironment& env, RecoveryOpt
       first_needed = first_needed_batch(env, state, options.is_handover, !preflight.saved_entries.empty());
       return first_needed;
     };
+
   options.before_changes = [&](bool has_gaps) -> Result<void> {
     auto checked = check_before_recovery(env, has_gaps, releases, preflight);
     if (has_gaps || options.is_handover || (!checked && checked.error().code != ErrorCode::corrupt)) return checked;
@@ -365,6 +377,7 @@ Result<Recovered> recover_needed_journal(const NodeEnvironment& env, RecoveryOpt
     if (needs_older_segments) return fail(ErrorCode::incomplete, "the newest snapshot is unusable");
     return checked;
   };
+
   if (auto journal = recover_journal(env.disk(), options); !needs_older_segments) return journal;
   options.first_needed = nullptr;
   first_needed = 0;
@@ -415,9 +428,11 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   settings.own_threads = !env.config.is_simulated;
   settings.from = plan.start.position;
   settings.last_index = hashes.entries.empty() ? 0 : hashes.entries.back().index;
+
   const bool has_batches = std::max(settings.last_index, tail_index) > settings.from.index;
   const bool has_objects = env.application.has_hosted_objects() && plan.start.snapshot.has_value();
   if (!has_batches && !has_objects) return TrialResult{settings.from.index};
+
   RecordedRoots recorded(std::move(hashes));
   if (plan.start.snapshot) LOCKSTEP_TRY(recorded.begin_at(checkpoint_of(plan.start.snapshot->header())));
   settings.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
@@ -427,11 +442,13 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   // The replay would miss the unsaved changes of the objects that no later handler uses.
   if (has_objects) LOCKSTEP_TRY(check_objects(env, *execution, checkpoint_of(plan.start.snapshot->header())));
   if (!has_batches) return TrialResult{settings.from.index};
+
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
   LOCKSTEP_TRY(check_objects(env, *execution, run.final_state));
   if (tail_index == 0 || run.activation) return TrialResult{run.end.index, 0, run.handlers};
+
   settings.from = run.end;
   settings.last_index = tail_index;
   const ReplayResult tail = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
@@ -451,6 +468,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
       previous);
   const auto trial = trial_replay(env, genesis, plan, tail_index);
   if (!trial && trial.error().code != ErrorCode::diverged) return std::unexpected(trial.error());
+
   if (!trial && env.is_member() && config.trusted_build == own) {
     log(LogLevel::warning, "node", "{}: starting the trusted build although its results differ: {}", config.data,
         trial.error().message);
@@ -463,6 +481,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
                 fmt::format("{0}: this build computes different results than build {1}, which last ran the journal: "
                             "{2}. {3}",
                             config.data, previous, trial.error().message, upgrade_advice(config)));
+
   if (trial->unverified_handlers != 0)
     return fail(
         ErrorCode::incompatible,
@@ -471,6 +490,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
                     "build {1} is lost, pass `--trust-build {5}`; results that clients have seen may then change",
                     config.data, previous, trial->verified_index + 1, plan.journal_end.index,
                     env.is_member() ? "it crashed or had not yet applied them" : "it did not shut down cleanly", own));
+
   if (trial->verified_handlers == 0)
     log(LogLevel::warning, "node",
         "{0}: no handler has run since the snapshot of batch {1}, so the check compared no results; to compare earlier "
@@ -491,6 +511,7 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, Sta
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());
   // A member without a state executes nothing, so its build needs no check yet.
   if (next.last_build.id == own || plan.fence || plan.awaits_verdict) return {};
+
   if (next.last_build.id != LastBuild::Id{}) {
     LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
     next.last_build.start_index = plan.start.position.index;
@@ -544,6 +565,10 @@ class Startup {
         case StartStep::resume_own_state:
           LOCKSTEP_TRY(complete_unfence());
           break;
+        case StartStep::enter_epoch:
+          close_journal();
+          LOCKSTEP_TRY(cluster::enter_pending_epochs(env_.disk(), data_));
+          break;
         case StartStep::recover_journal:
           LOCKSTEP_TRY(recover_journal());
           break;
@@ -592,7 +617,9 @@ class Startup {
   Result<void> complete_unfence() {
     close_journal();
     is_unfenced_ = true;
-    return cluster::complete_unfence(env_.disk(), data_, /*saves_bundle=*/!env_.config.is_simulated);
+    return cluster::complete_unfence(env_.disk(), data_, [this](std::uint64_t batch) {
+      if (!env_.config.is_simulated) cluster::save_break_bundle(data_, batch);
+    });
   }
 
   Result<void> recover_journal() {

@@ -123,8 +123,12 @@ Result<void> StateMachine::load_state(ReplayPlan& plan, Execution::Options optio
   for (std::uint32_t i = 0; i < recorders; ++i)
     recorders_.emplace_back(execution_->host(i).get(), config_.evidence_bytes / recorders, plan.start.position.index);
 
+  // The break of a skip gives no reason for a rebuild to differ.
+  const HistoryBreak& confirmed = identity_.confirmed_break;
+  const auto has_it = [&](const Skip& skip) { return skip.history_break.last_batch == confirmed.last_batch; };
+  const bool is_of_skip = std::ranges::any_of(skips_.all, has_it);
   for (std::uint32_t i = 0; i < execution_->executors(); ++i)
-    if (execution_->executor(i).last_break().last_batch < identity_.confirmed_break.last_batch)
+    if (!is_of_skip && execution_->executor(i).last_break().last_batch < confirmed.last_batch)
       execution_->host(i).accept_rebuild_differences();
   return open_hash_log(plan.journal_end.index);
 }
@@ -213,7 +217,6 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
 /// Reads the skips and the crash record. Sets crash_ if the node waits or halts for a crash of its own.
 Result<void> StateMachine::read_crash_record(const ReplayPlan& plan) {
   skips_ = LOCKSTEP_TRY(read_skips(env_.disk(), config_.data, /*force_scan=*/false, plan.scanned_from_index));
-  LOCKSTEP_TRY(drop_hashes_of_skipped_crash());
 
   crash_file_ = LOCKSTEP_TRY(CrashFile::open(env_.reactor().blocking_disk(), config_.data,
                                              {.conditions = crash_conditions(config_),
@@ -254,18 +257,6 @@ Result<void> StateMachine::skip_crash_alone(ReplayPlan& plan) {
   LOCKSTEP_TRY(store_skip(disk, config_.data, skip_choice_.skip.within(0, plan.journal_end.index)));
   plan.halts = false;
   return read_crash_record(plan);
-}
-
-/// An operator may have confirmed the skip of a batch that an earlier process had finished and hashed.
-Result<void> StateMachine::drop_hashes_of_skipped_crash() {
-  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(env_.disk(), config_.data));
-  const InvocationId& ordered = record.wait.ordered_skip;
-  const std::uint64_t batch = ordered.is_valid() ? ordered.batch : record.crash.invocation.id.batch;
-
-  const auto is_by_operator = [&](const Skip& skip) { return skip.is_by_operator() && skip.invocation.batch == batch; };
-  if (std::ranges::any_of(skips_.all, is_by_operator))
-    LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, batch - 1));
-  return {};
 }
 
 bool StateMachine::may_have_released_crash() const {
@@ -420,6 +411,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   hash_log_ = std::make_unique<HashLog>(std::move(opened));
   hashed_before_start_ = hash_log_->last_index();
   crash_file_->note_seen(hashed_before_start_);
+
   const std::string path = config_.data + "/" + hash_log_name;
   if (hash_log_->recreated())
     log(LogLevel::warning, "node",
@@ -433,6 +425,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
     log(LogLevel::warning, "node",
         "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
         hash_log_->truncated_index(), last_index);
+
   const SharedCursor* const durable = config_.durability != Durability::none ? &execution_->pool().durable() : nullptr;
   checkpoints_ = std::make_unique<CheckpointAgent>(execution_->collector(), *hash_log_, durable);
   return {};
@@ -507,6 +500,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   if (start.snapshot) remember_start(plan, content);
   const bool ends_between_checkpoints = !content.entries.empty() && content.entries.back().kind == HashKind::closing;
   RecordedRoots roots(std::move(content));
+
   const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
     if (equal || equal.error().code != ErrorCode::diverged) return equal;
     const std::uint64_t equal_batch = std::max(roots.last_equal_batch(), start.position.index);
@@ -515,11 +509,13 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
         last_served_.batch > at.batch || (last_served_.batch == at.batch && last_served_.effects != at.effects);
     return equal;
   };
+
   if (start.snapshot) {
     const Checkpoint restored = checkpoint_of(start.snapshot->header());
     LOCKSTEP_TRY(fence_if_diverged(restored, roots.begin_at(restored)));
     LOCKSTEP_TRY(hash_log_->append(hash_entry(restored, HashKind::resumed, true)));
   }
+
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config_.data, start.position.index + 1));
   ReplaySettings options;
   options.own_threads = !config_.is_simulated;
@@ -527,6 +523,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   options.perimeters = config_.perimeters;
   options.last_index = plan.commit_index;
   if (halted_before_) options.last_index = std::min(options.last_index, halted_before_->invocation.id.batch - 1);
+
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
     LOCKSTEP_TRY(check_rebuilds(checkpoint.batch));
     LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
@@ -535,10 +532,12 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
     return hash_log_->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (plan.progress) options.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
+
   const auto run_through = [&](std::uint64_t index) -> Result<ReplayResult> {
     options.last_index = index;
     ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution_, env_.clock, options));
     options.from = run.end;
+
     if (!halted_before_) rebuild_objects(plan, run.final_state);
     LOCKSTEP_TRY(check_rebuilds(UINT64_MAX));
     if (run.end.index != 0 && !halted_before_)
@@ -564,6 +563,7 @@ Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(co
   const auto indexes = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
   for (const std::uint64_t index : indexes) {
     if (index <= plan.start.position.index || index > plan.commit_index) continue;
+
     const std::string path = config_.data + "/" + snapshot_name(index);
     auto saved = start_from_snapshot(env_.disk(), path);
     const auto recorded = LOCKSTEP_TRY(hash_log_->find(index));
@@ -584,6 +584,7 @@ Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& differ
         "{0}`, "
         "and upgrade to its fix",
         config_.data, difference.message, saved->snapshot->path(), program_invocation_name);
+
     fence_.reset();
     uses_later_snapshot_ = true;
     plan.start.snapshot.emplace(std::move(*saved->snapshot));
@@ -624,6 +625,7 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
   LOCKSTEP_TRY(open_hash_log(end.index));
+
   const auto recorded = LOCKSTEP_TRY(read_hash_log(env_.disk(), config_.data));
   // A comparison with peers would take a gap, or the hash of an earlier stop, for a difference.
   std::uint64_t resumed_index = 0;
@@ -634,6 +636,7 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
     if (entry.index >= resumed_index && !is_earlier_stop) checkpoints_->remember(checkpoint_of(entry));
   }
   note_recorded(recorded);
+
   if (!fence_) {
     log_wait();
     return {};
@@ -645,6 +648,8 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
         "{}: this member is fenced until it has the leader's state; if no member serves, run `lockstep recover unfence "
         "--admin ADDRESSES`",
         config_.data);
+  else if (fence_->next == cluster::Fence::Next::propose)
+    log(LogLevel::warning, "cluster", "{}: this member resumes once a majority has committed the break", config_.data);
   else
     log(LogLevel::error, "cluster", "{}: fenced: this member {}. It stores the log and votes but does not execute; {}",
         config_.data, fence_->text(), cluster::unfence_advice);
@@ -652,14 +657,18 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
 }
 
 Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed) {
+  using Next = cluster::Fence::Next;
   if (!fence_) return fail(ErrorCode::incomplete, "the member is no longer fenced; run the command again");
-  const std::lock_guard lock(order_mutex_);
-  if (fence_->next == next || has_unfence_order()) return {};
-  cluster::Fence ordered = *fence_;
-  ordered.next = next;
-  ordered.confirmed_break = confirmed;
-  LOCKSTEP_TRY(cluster::store_fence(env_.reactor().blocking_disk(), config_.data, ordered));
-  has_unfence_order_.store(true, std::memory_order_relaxed);
+
+  // The replicator changes the stored fence too.
+  bool is_new = false;
+  LOCKSTEP_TRY(cluster::change_fence(env_.reactor().blocking_disk(), config_.data, [&](cluster::Fence& fence) {
+    is_new = fence.next != next && (fence.next == Next::wait || fence.next == Next::fetch);
+    if (!is_new) return;
+    fence.next = next;
+    fence.confirmed_break = confirmed;
+  }));
+  if (is_new) has_unfence_order_.store(true, std::memory_order_relaxed);
   return {};
 }
 
@@ -735,6 +744,7 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool
   if (!has_state()) return {};
   finish_committed_batches();
   if (checkpoints_->log_failed()) return {};
+
   BatchPool& pool = execution_->pool();
   const std::uint64_t last = pool.committed().read();
   if (pool.executed_by_all() == last && pool.header(last).index == last && last != hash_log_->last_index()) {

@@ -11,7 +11,6 @@
 #include <cstdint>
 #include <deque>
 #include <memory>
-#include <mutex>
 #include <optional>
 #include <set>
 #include <tuple>
@@ -188,7 +187,6 @@ class StateMachine {
   Result<void> read_crash_record(const ReplayPlan& plan);
   Result<void> skip_crash_alone(ReplayPlan& plan);
   void log_wait() const;
-  Result<void> drop_hashes_of_skipped_crash();
   [[nodiscard]] bool may_have_released_crash() const;
   void log_halt() const;
   Result<void> open_hash_log(std::uint64_t last_index);
@@ -219,7 +217,6 @@ class StateMachine {
   std::uint64_t resumed_batch_ = 0;
   Checkpoint last_served_;
   Checkpoint last_recorded_;
-  std::mutex order_mutex_;                      // Lets only one order through.
   std::atomic<bool> has_unfence_order_{false};  // Relaxed: it publishes no data.
   std::optional<Crash> halted_before_;
   bool awaits_verdict_ = false;

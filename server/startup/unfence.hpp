@@ -2,11 +2,7 @@
 #pragma once
 
 /// Changes the data directory of a stopped node, so that it executes again after a divergence or repeated crashes.
-/// server/admin/unfence_api.hpp decides which state a cluster continues from. The state that is given up is archived:
-///
-///     diverged-64/hashlog           the old hash log
-///     diverged-64/snap-*.snp        the snapshots after the last equal hash
-///     diverged-64/diverged          what the member found when it was fenced
+/// runtime/cluster/recovery/start_steps.hpp describes what it archives.
 ///
 /// Blocking; single-threaded.
 
@@ -42,11 +38,7 @@ struct Unfenced {
 /// have the only copy of results that clients have seen.
 [[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory, const UnfenceOptions& options = {});
 
-/// Takes the step Fence::Next::load or Fence::Next::resume. Call before a member's recovery. The fence ends last, so
-/// the next start repeats an interrupted step.
-[[nodiscard]] Result<void> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle);
-
-/// Ends the member's fence. The caller must hold the directory's lock.
-[[nodiscard]] Result<void> end_fence(Disk& disk, const std::string& directory);
+/// Saves the journal and the hashes up to `batch` in a bundle, and logs its path or the error.
+void save_break_bundle(const std::string& directory, std::uint64_t batch);
 
 }  // namespace lockstep::cluster

@@ -140,6 +140,8 @@ class Victim final : PeerHandler {
         return checked(read_skip(body));
       case PeerFrameKind::crash_report:
         return checked(read_crash_report(body));
+      case PeerFrameKind::epoch:
+        return checked(read_epoch_report(body));
       case PeerFrameKind::progress:
         return checked(read_progress(body));
       case PeerFrameKind::upgrade:

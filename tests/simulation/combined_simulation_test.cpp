@@ -14,6 +14,7 @@
 #include "tests/simulation/divergence_incidents.hpp"
 #include "tests/simulation/greedy_user.hpp"
 #include "tests/simulation/linked_groups.hpp"
+#include "tests/simulation/node_bugs.hpp"
 #include "tests/simulation/overlaps.hpp"
 #include "tests/simulation/token_client.hpp"
 #include "tests/simulation/upgrade_incidents.hpp"
@@ -552,12 +553,11 @@ std::string run_seed(std::uint64_t seed, const Features& has, Coverage& coverage
   return linked.violation();
 }
 
-/// Draws the features of a seed. Confirmed skips have known faults, and so their own test cases.
 Features features_of(std::uint64_t seed) {
   Features has(xxh3_64_of(seed, 0));
   if (!http::WebSockets::is_available()) has.reset(websockets);
   if (!require_signed_tokens()) has.reset(signed_tokens);
-  return has.reset(confirmed_skips);
+  return has;
 }
 
 std::string names_of(const Features& has) {
@@ -587,7 +587,7 @@ TEST_CASE("the guarantees hold when features meet") {
   const Overlaps::Pair rarest = coverage.overlaps.rarest();
   MESSAGE(seeds, " seeds: ", text_of(totals), "; the rarest overlap is that of ", rarest.names, ", in ", rarest.seeds);
   if (seeds < 40) return;
-  CHECK(rarest.seeds >= seeds / 100);
+  CHECK(rarest.seeds >= std::max<std::uint64_t>(seeds / 100, 1));
   CHECK(totals["answers"] > 100 * seeds);
   for (const char* count : {"full_links",
                             "skips",
@@ -601,6 +601,9 @@ TEST_CASE("the guarantees hold when features meet") {
                             "witnessed_divergences",
                             "unwitnessed_divergences",
                             "requested_skips",
+                            "skips_with_breaks",
+                            "rejoining_members",
+                            "kept_states",
                             "replayed_backups",
                             "forwarded_replies",
                             "disputes",
@@ -642,21 +645,49 @@ TEST_CASE("the guarantees hold when features meet") {
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 
-/// Returns true if a seed with confirmed skips violates `expected`.
-bool finds_after_confirmed_skip(std::string_view expected, std::uint64_t seed) {
-  Coverage coverage;
-  return run_seed(seed, Features().set(confirmed_skips).set(kills).set(network_faults), coverage).contains(expected);
-}
+const Features skips_amid_faults = Features().set(confirmed_skips).set(kills).set(network_faults);
 
-TEST_CASE("after a confirmed skip, the journal of each member replays to its hashes") {
+TEST_CASE("after a confirmed skip, only the results in its break change, and each journal replays to its hashes") {
   const std::uint64_t first = from_environment("LOCKSTEP_SEED", 201);
+  Coverage coverage;
   for (std::uint64_t seed = first; seed != first + (first == 201 ? 15 : 1); ++seed)
-    CHECK_MESSAGE(!finds_after_confirmed_skip(invariant::journal_replays, seed), "LOCKSTEP_SEED=", seed);
+    CHECK_MESSAGE(run_seed(seed, skips_amid_faults, coverage) == "", "LOCKSTEP_SEED=", seed);
+  if (first == 201) CHECK(coverage.totals["skips_with_breaks"] > 0);
 }
 
-TEST_CASE("known fault: a confirmed skip changes later results without a break") {
-  require_scenario(201, std::bind_front(finds_after_confirmed_skip, invariant::results_are_final));
+#ifdef SYMBOL_judge  // The program has node_bugs.cpp.
+void require_detection(NodeBug bug, const Features& has, std::string_view violated, std::uint64_t known_seed) {
+  require_scenario(known_seed, [&](std::uint64_t seed) {
+    Coverage coverage;
+    injected_bug = bug;
+    const std::string violation = run_seed(seed, has, coverage);
+    injected_bug = NodeBug::none;
+    return violation.contains(violated) && run_seed(seed, has, coverage).empty();
+  });
 }
+
+const Features divergences_amid_kills = Features().set(nondeterminism).set(kills);
+
+TEST_CASE("planted fault: a confirmed skip has no break") {
+  require_detection(NodeBug::omit_break_of_skip, skips_amid_faults, invariant::results_are_final, 201);
+}
+
+TEST_CASE("planted fault: a verdict excuses any member that is down") {
+  require_detection(NodeBug::excuse_any_member, skips_amid_faults, invariant::results_are_final, 201);
+}
+
+TEST_CASE("planted fault: a member of an earlier epoch does not fetch the state") {
+  require_detection(NodeBug::stay_in_earlier_epoch, divergences_amid_kills, invariant::convergence, 1);
+}
+
+TEST_CASE("planted fault: a break begins after the results that change") {
+  require_detection(NodeBug::narrow_break, divergences_amid_kills, invariant::results_are_final, 3);
+}
+
+TEST_CASE("planted fault: a crash that must not be skipped gets no retry") {
+  require_detection(NodeBug::omit_retry, skips_amid_faults, invariant::convergence, 201);
+}
+#endif
 
 TEST_CASE("a standalone node catches up with a clock jump") {
   constexpr std::chrono::nanoseconds jump = 10min;

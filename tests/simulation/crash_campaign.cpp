@@ -439,7 +439,7 @@ class Campaign {
     auto outcome = members_.at(member).node().replicator()->request_skip(id, true);
     const auto has_outcome = [&] { return outcome.wait_for(std::chrono::seconds(0)) == std::future_status::ready; };
     if (!expect("the skip is decided", has_outcome)) return;
-    if (const Result<Skip> skipped = outcome.get(); !skipped) report(skipped.error().message);
+    if (const Result<Skip> skipped = outcome.get().skip; !skipped) report(skipped.error().message);
   }
   void expect_service() {
     // A client gives up its requests when it hears that the cluster has halted.

@@ -45,6 +45,7 @@ class CrashIncidents {
     while (const auto done = client_.next_completion())
       if (done->result) linked_.results[group_].told.note_reply(done->result->as<regions::Credited>()->balance());
 
+    if (!confirmed_batches_.empty()) watch_breaks();
     if (has_crashed_ && linked_.below(200) == 0) operate();
   }
 
@@ -135,7 +136,9 @@ class CrashIncidents {
     if (confirms && std::exchange(confirmed_request_, crashed_request_) != crashed_request_) {
       lose_survivors(hosts->second);
       working_at_ = linked_.now() + 2s;  // The command waits for the members that are down.
-      linked_.results[group_].told.confirm_skip(crashed_request_);
+    }
+    if (confirms) {
+      confirmed_batches_.insert(id.batch);
       divergences_.note_confirmed_skip(id.batch);
     }
 
@@ -143,6 +146,26 @@ class CrashIncidents {
     ++totals_[confirms ? "confirmed_skips" : "requested_skips"];
     has_commanded_ = true;
     if (members_.is_up(member)) std::ignore = members_.at(member).node().replicator()->request_skip(id, confirms);
+  }
+
+  /// Tells the oracle about the break of a confirmed skip, once that has committed.
+  void watch_breaks() {
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      const cluster::Replicator* const replicator = members_.is_up(i) ? members_.at(i).node().replicator() : nullptr;
+      const HistoryBreak known = replicator != nullptr ? replicator->last_break() : HistoryBreak();
+      if (known.last_batch <= epoch_ || !confirmed_batches_.contains(known.equal_batch + 1)) continue;
+
+      Disk& disk = members_.at(i).disk();
+      const auto breaks = read_skip_breaks(disk, "/node");
+      const auto after = break_over(disk, "/node", known.last_batch + 1, 0);
+      if (!breaks || std::ranges::count(*breaks, known) == 0 || !after) continue;
+
+      members_.trace("a skip has the break that {}", known.text());
+      ++totals_["skips_with_breaks"];
+      epoch_ = known.last_batch;
+      linked_.results[group_].told.confirm_skip(known.equal_seq, after->equal_seq);
+      divergences_.note_confirmed_skip(known.equal_batch + 1);
+    }
   }
 
   /// No skip is possible while a member runs that has executed the request.
@@ -178,6 +201,8 @@ class CrashIncidents {
   std::map<std::uint64_t, Hosts> fragile_hosts_;  // By HistoryStep::request.
   std::uint64_t crashed_request_ = 0;
   std::uint64_t confirmed_request_ = 0;
+  std::set<std::uint64_t> confirmed_batches_;
+  std::uint64_t epoch_ = 0;  // That of the last such skip.
   Time crashed_at_;
   Time fixed_until_;
   client::Instant working_at_;

@@ -213,12 +213,15 @@ class DivergenceIncidents {
     members_.start(0);
   }
 
-  /// Takes one step of the command.
+  /// Takes one step of the command. A member of an earlier epoch gets no order, because it must rejoin by itself.
   void unfence() {
     const Unfencer command = unfencer_of(members_);
-    const auto plan = command.plan(choice_);
+    auto plan = command.plan(choice_);
     if (plan ? plan->source.serves && !plan->dispute : plan.error().code == ErrorCode::usage) choice_ = 0;
     last_obstacle_ = plan ? "" : plan.error().message;
+    if (plan && plan->source.serves && !plan->needed_break.exists())
+      totals_["rejoining_members"] +=
+          static_cast<std::int64_t>(std::erase_if(plan->fenced, std::mem_fn(&MemberReport::is_rejoining)));
     if (!plan || plan->fenced.empty()) return;
 
     has_commanded_ = true;
@@ -227,6 +230,7 @@ class DivergenceIncidents {
     if (plan->dispute && choice_ != plan->source.node && !accepts_source(command, *plan)) return;
 
     if (plan->needed_break.exists()) confirm(plan->needed_break);
+    if (plan->source.serves && plan->fenced.front().keeps_state) ++totals_["kept_states"];
     if (!plan->source.serves)
       members_.trace("the operator resumes node {}; {}", plan->source.node, join(plan->doubts, "; "));
     if (!plan->needed_break.exists()) ++totals_[plan->source.serves ? "fetch_steps" : "lossless_resumptions"];
@@ -245,7 +249,7 @@ class DivergenceIncidents {
 
     choice_ = plan.dispute->sides[*verdict.supported].front().node;
     members_.trace("the operator chooses node {}", choice_);
-    if (plan.source.serves) std::ignore = command.fence_all(plan);
+    if (plan.source.serves) std::ignore = command.fence_all(plan, plan.dispute->batch);
     return false;
   }
 

@@ -10,6 +10,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/recovery/member_state.hpp"
+#include "runtime/cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "server/startup/unfence.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
@@ -74,6 +75,10 @@ struct BiasedCluster {
     start(step);
     const auto member = static_cast<std::uint32_t>(step.fenced.at(0).address);
     REQUIRE_MESSAGE(wait([&] { return !is_fenced(member); }), members.describe());
+  }
+  /// Waits until a member has fetched the state of a new epoch, without an operator.
+  void await_rejoining(std::uint32_t member) {
+    REQUIRE_MESSAGE(wait([&] { return members.is_up(member) && !is_fenced(member); }), members.describe());
   }
   void restart(std::uint32_t member) {
     test_clients.kill(member, SimulatedMembers::Crash::process_crash);
@@ -234,11 +239,88 @@ TEST_CASE("a majority does not overrule the replies of a leader, unless an opera
       CHECK(verdict.supported == 1U);
     }
     cluster.start(plan);
-    cluster.unfence_next();
+    if (keeps_majority) {
+      cluster.await_rejoining((roles.leader + 2) % 3);
+      REQUIRE(cluster.serves(300));
+      CHECK(cluster.plan().fenced.at(0).keeps_state);
+    } else {
+      cluster.unfence_next();
+    }
     cluster.unfence_next();
     cluster.check_convergence_and_hashes();
     for (std::uint32_t i = 0; i < 3; ++i) CHECK(cluster.recorded_break(i) == plan.needed_break);
   }
+}
+
+TEST_CASE("a member gives up its results only once a majority has committed the break") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(200));
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = 1;
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.restart(i);
+  const UnfencePlan plan = cluster.plan();
+  REQUIRE(plan.needed_break.exists());
+
+  const auto source = static_cast<std::uint32_t>(plan.source.address);
+  const std::uint64_t last_hashed = cluster.last_hashed(source);
+  for (const std::uint32_t other : {(source + 1) % 3, (source + 2) % 3})
+    cluster.test_clients.kill(other, SimulatedMembers::Crash::process_crash);
+  cluster.start(plan);
+  CHECK_FALSE(cluster.serves(0));
+  CHECK(cluster.is_fenced(source));
+  CHECK(cluster.last_hashed(source) == last_hashed);
+
+  for (const std::uint32_t other : {(source + 1) % 3, (source + 2) % 3}) cluster.members.start(other);
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.await_rejoining(i);
+  cluster.check_convergence_and_hashes();
+  for (std::uint32_t i = 0; i < 3; ++i) CHECK(cluster.recorded_break(i) == plan.needed_break);
+}
+
+TEST_CASE("a break that was proposed before another member served never commits") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(200));
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = 1;
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.restart(i);
+  cluster.start(cluster.plan(1));
+  cluster.test_clients.kill(0, SimulatedMembers::Crash::process_crash);
+
+  cluster.start(cluster.plan(2));
+  REQUIRE(cluster.wait([&] { return !cluster.is_fenced(1); }));
+  cluster.bias[2] = 2;
+  REQUIRE(cluster.serves(600));
+  REQUIRE(cluster.is_fenced(2));
+
+  cluster.test_clients.kill(1, SimulatedMembers::Crash::process_crash);
+  cluster.restart(2);
+  cluster.members.start(0);
+  const auto has_given_up = [&] {
+    const auto fence = must(cluster::read_member_state(cluster.members.at(0).disk(), "/node")).fence;
+    return !fence || fence->next == cluster::Fence::Next::wait;
+  };
+  REQUIRE_MESSAGE(cluster.wait(has_given_up), cluster.members.describe());
+  CHECK(cluster.is_fenced(0));
+}
+
+TEST_CASE("a leader whose replies were right needs no break, even if the others have lost that hash since") {
+  BiasedCluster cluster(1, 30'000);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t wrong = Roles(cluster).leader;
+  cluster.bias[wrong] = 1;
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
+  cluster.bias[wrong] = 0;
+  REQUIRE(cluster.serves(2000));
+
+  for (const std::uint32_t member : {(wrong + 1) % 3, (wrong + 2) % 3}) {
+    cluster.test_clients.kill(member, SimulatedMembers::Crash::process_crash);
+    MemoryDisk disk = cluster.members.disk_of(member).copy();
+    REQUIRE(disk.remove("/node/hashlog"));
+    cluster.members.replace_disk(member, std::move(disk));
+    cluster.members.start(member);
+    REQUIRE(cluster.serves(100));
+  }
+
+  cluster.restart(wrong);
+  cluster.unfence_next();
+  CHECK_FALSE(cluster.recorded_break(wrong).exists());
 }
 
 TEST_CASE("a member with the shortest log can be the source") {
@@ -312,7 +394,7 @@ TEST_CASE("a faulty leader that still serves does not overwrite the member that 
   const UnfencePlan plan = cluster.plan();
   REQUIRE(plan.dispute);
   CHECK(unfencer_of(cluster.members).judge(*plan.dispute, {}).supported == 1U);
-  REQUIRE(unfencer_of(cluster.members).fence_all(plan));
+  REQUIRE(unfencer_of(cluster.members).fence_all(plan, plan.dispute->batch));
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(roles.leader); }));
   const UnfencePlan chosen = cluster.plan(roles.follower + 1);
   CHECK(chosen.needed_break.covers(plan.dispute->batch));
@@ -400,7 +482,7 @@ TEST_CASE("a cluster comes back if its only executing member crashes before the 
   const UnfencePlan plan = cluster.plan(leader + 1);
   CHECK(plan.needed_break.exists());
   cluster.start(plan);
-  cluster.unfence_next();
+  cluster.unfence_next();  // The other members diverged before the range of the break.
   cluster.unfence_next();
   cluster.check_convergence_and_hashes();
 }
@@ -449,7 +531,7 @@ TEST_CASE("`recover unfence` is crash-safe and can be retried") {
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
   whole.watch_lock("/node");
-  REQUIRE(cluster::complete_unfence(whole, "/node", false));
+  REQUIRE(cluster::complete_unfence(whole, "/node"));
   CHECK(whole.lock_was_held());
   CHECK_FALSE(must(cluster::read_member_state(whole, "/node")).fence);
   const auto right = must(read_hash_log(whole, "/node"));
@@ -458,12 +540,12 @@ TEST_CASE("`recover unfence` is crash-safe and can be retried") {
     CAPTURE(at);
     MemoryDisk disk = fenced.copy();
     disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
-    (void)cluster::complete_unfence(disk, "/node", false);
+    (void)cluster::complete_unfence(disk, "/node");
     MemoryDisk after = disk.after_power_cut(at);
     const auto fence = must(cluster::read_member_state(after, "/node")).fence;
     if (fence) {
       ++again;
-      REQUIRE(cluster::complete_unfence(after, "/node", false));
+      REQUIRE(cluster::complete_unfence(after, "/node"));
     }
     const auto recorded = must(read_hash_log(after, "/node"));
     CHECK(must(load_hard_state(after, "/node")).snapshot_index == must(load_hard_state(whole, "/node")).snapshot_index);

@@ -25,6 +25,8 @@ if not sanitized
     'begin_serving': '_ZN8lockstep9CrashFile13begin_servingEb',
     'judge': '_ZN8lockstep5judgeERKNS_15ClusterEvidenceE',
     'open_crash_file': '_ZN8lockstep9CrashFile4openERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS0_5StartE',
+    'next_step': '_ZN8lockstep7cluster6Epochs9next_stepERKNS0_5FenceENS0_6RejoinE',
+    'plan_unfence': '_ZN8lockstep12plan_unfenceERKSt6vectorINS_12MemberReportESaIS1_EEmRKSt8functionIFSt8expectedIS1_NS_5ErrorEERKS1_mEE',
     'note': '_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
     'position_after': '_ZN8lockstep14position_afterERKNS_11BatchHeaderE',
     'read_stored_log': '_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateERKSt8optionalINS0_16SnapshotManifestEEmSt6vectorINS_9consensus5EntryESaISL_EE',
@@ -35,7 +37,7 @@ if not sanitized
     bugs_dep += declare_dependency(compile_args: '-DSYMBOL_@0@="@1@"'.format(name, symbol),
       link_args: '-Wl,--wrap=' + symbol)
   endforeach
-  helpers += {'cluster_mutants': [bugs_dep, helpers['crash_simulation']]}
+  helpers += {'cluster_mutants': [bugs_dep, helpers['crash_simulation']], 'combined_simulation': bugs_dep}
 endif
 short_sources = sim_tests + crash_campaign
 long_sources = []

@@ -8,7 +8,9 @@
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/recovery/checkpoint_agreement.hpp"
+#include "runtime/cluster/recovery/epochs.hpp"
 #include "runtime/cluster/recovery/judge.hpp"
+#include "runtime/cluster/recovery/unfence_plan.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
@@ -87,7 +89,28 @@ LOCKSTEP_WRAP(CrashVerdict, judge, const ClusterEvidence& evidence) {
   ClusterEvidence changed = evidence;
   for (ClusterEvidence::Member& member : changed.members)
     if (member.report && injects(NodeBug::skip_released_batch)) member.report->first_unseen = 0;
-  return real_judge(changed);
+  for (ClusterEvidence::Member& member : changed.members)
+    if (member.report && injects(NodeBug::excuse_any_member)) member.report->absences = {~NodeSet{0}, 0};
+
+  CrashVerdict verdict = real_judge(changed);
+  if (injects(NodeBug::omit_break_of_skip)) verdict.needs_break = false;
+  if (verdict.kind == CrashVerdict::Kind::retry && injects(NodeBug::omit_retry)) return {};
+  return verdict;
+}
+
+LOCKSTEP_WRAP(cluster::Fence::Next, next_step, cluster::Epochs* self, const cluster::Fence& fence,
+              cluster::Rejoin rejoin) {
+  return real_next_step(self, fence, injects(NodeBug::stay_in_earlier_epoch) ? cluster::Rejoin::unaffected : rejoin);
+}
+
+LOCKSTEP_WRAP(Result<UnfencePlan>, plan_unfence, const std::vector<MemberReport>& members, std::uint64_t source,
+              const ReportAt& report_at) {
+  Result<UnfencePlan> plan = real_plan_unfence(members, source, report_at);
+  if (!plan || !plan->needed_break.exists()) return plan;
+
+  if (injects(NodeBug::narrow_break))
+    plan->needed_break.equal_seq = std::ranges::max(members, {}, &MemberReport::served_seq).served_seq;
+  return plan;
 }
 
 LOCKSTEP_WRAP(Result<std::unique_ptr<CrashFile>>, open_crash_file, Disk& disk, const std::string& directory,

@@ -17,6 +17,11 @@ enum class NodeBug {
   skip_rewind,
   skip_released_batch,
   trust_unsynced_file,
+  omit_break_of_skip,
+  excuse_any_member,
+  stay_in_earlier_epoch,
+  narrow_break,
+  omit_retry,
 };
 
 /// The bug currently injected into all nodes in this process.

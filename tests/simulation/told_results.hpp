@@ -7,6 +7,7 @@
 /// * Each reply continues the history of all earlier replies, and the final history contains every result.
 /// * A divergence can change digests, but not the requests or their order. Only a break may change the digest of a
 ///   reply, and only after an operator has confirmed it. See Doubt for the digests that no hash protects.
+/// * A skip may undo a result only if an operator has confirmed it, and a committed break covers that result.
 /// * A reported loss may undo any earlier result, except for the events of a held stream.
 
 #include <fmt/format.h>
@@ -66,12 +67,11 @@ class ToldResults {
       for (auto& [digest, is_exact] : *views) is_exact = is_exact && step_of(digest).seq <= equal_seq;
   }
 
-  /// Gives up the results of one request, which an operator has been warned about.
-  void confirm_skip(std::uint64_t request) {
+  /// Gives up the results in the range of a skip's break. The later requests of an office move up in its history.
+  void confirm_skip(std::uint64_t equal_seq, std::uint64_t last_seq) {
     check_replies();
-    std::erase_if(replies_, [&](const auto& each) { return each.second.step.request == request; });
-    for (Views* const views : {&views_, &held_events_})
-      std::erase_if(*views, [&](const auto& each) { return step_of(each.first).request == request; });
+    std::erase_if(replies_, [&](const auto& each) { return each.second.step.seq > equal_seq; });
+    skipped_ranges_.emplace_back(equal_seq, last_seq);
   }
 
   /// A learner can outlive the loss, so later views may still show the lost history.
@@ -95,9 +95,9 @@ class ToldResults {
       const bool is_equal = check_step(claim.step, claim.is_exact && claim.is_told, histories, "a reply");
       if (claim.is_exact && !is_equal) ++rebuilt_digests_;
     }
-    for (const auto& [digest, is_exact] : views_) check_step(step_of(digest), is_exact, histories, "a view");
-    for (const auto& [digest, is_exact] : held_events_)
-      check_step(step_of(digest), is_exact, histories, "an event of a held stream");
+    for (const auto& [views, kind] : {std::pair(&views_, "a view"), {&held_events_, "an event of a held stream"}})
+      for (const auto& [digest, is_exact] : *views)
+        if (!is_in_skipped_range(step_of(digest))) check_step(step_of(digest), is_exact, histories, kind);
   }
 
   /// Returns true if a reply that no break has named continues from `digest`.
@@ -128,7 +128,15 @@ class ToldResults {
     return found == computed_steps.end() ? HistoryStep() : found->second;
   }
 
+  /// A result from before the skip can still be on its way to the client.
+  [[nodiscard]] bool is_in_skipped_range(const HistoryStep& step) const {
+    return std::ranges::any_of(skipped_ranges_,
+                               [&](const auto& range) { return range.first < step.seq && step.seq <= range.second; });
+  }
+
   void add_reply(std::uint64_t digest) {
+    if (is_in_skipped_range(step_of(digest))) return;
+
     const bool is_exact = doubt_ != Doubt::replies;
     if (step_of(digest).digest == 0) return violate("a reply has a digest that no handler has computed");
 
@@ -165,6 +173,7 @@ class ToldResults {
   std::map<Place, Claim> replies_;
   Views views_;
   Views held_events_;
+  std::vector<std::pair<std::uint64_t, std::uint64_t>> skipped_ranges_;  // Of seqs, each without its first.
   Doubt doubt_ = Doubt::none;
   bool waits_ = false;
   bool has_lost_ = false;

@@ -21,10 +21,12 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
+#include "runtime/cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
+#include "server/admin/unfence_api.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -40,6 +42,20 @@ struct SkipOptions {
   bool json = false;
 };
 
+/// Prints the requests whose results a skip may change, and returns them. If they cannot be read, has only `range`.
+DoubtedRequests show_break(const SkipOptions& options, const Result<DoubtedRequests>& listed,
+                           const HistoryBreak& range) {
+  DoubtedRequests doubted = listed.value_or(DoubtedRequests());
+  if (range.exists()) doubted.range = range;
+
+  if (listed)
+    fmt::print(options.json ? stderr : stdout, "{}", doubted.text());
+  else
+    fmt::print(stderr, "warning: cannot list the requests whose results may change: {}\n", listed.error().message);
+  std::fflush(stdout);
+  return doubted;
+}
+
 /// A member of an earlier version reports no "effect" and no "warning".
 void print_skip(const SkipOptions& options, const std::string& headline, nlohmann::json details) {
   details["schema"] = "lockstep.skip/2";
@@ -48,6 +64,7 @@ void print_skip(const SkipOptions& options, const std::string& headline, nlohman
 
   fmt::print("{}\n", headline);
   if (details.contains("effect")) fmt::print("the skip {}\n", details["effect"].get<std::string>());
+  if (details.contains("break")) fmt::print("the skip is a break in the history; nobody else tells those clients\n");
   if (details.contains("warning")) fmt::print("warning: {}\n", details["warning"].get<std::string>());
 }
 
@@ -61,24 +78,39 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
     evidence.proposal = choose_stored_skip(disk, options.data, record.crash);
   }
 
-  const Skip skip = LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed));
+  nlohmann::json details{{"data", options.data}};
+  const auto on_break = [&](const HistoryBreak& range) {
+    const auto directory = DataDirectory::open(disk, options.data);
+    details["break"] = show_break(
+        options, directory ? list_doubted(*directory, range, {}) : std::unexpected(directory.error()), range);
+  };
+  const Skip skip = LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed, on_break));
+
   const bool is_member = LOCKSTEP_TRY(load_hard_state(disk, options.data)).is_member();
   if (is_member) {
     const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, options.data));
     LOCKSTEP_TRY(CrashFile::order_skip(disk, options.data, skip));
+  } else {
+    LOCKSTEP_TRY(cluster::enter_pending_epochs(disk, options.data));
   }
 
   const char* const when = is_member ? "a majority of the members runs" : "the node starts";
-  print_skip(options, fmt::format("{}: invocation {} will be skipped when {}", options.data, id.text(), when),
-             {{"data", options.data}, {"effect", effect_of(skip)}, {"warning", remaining_risk_of(skip)}});
+  details.update({{"effect", effect_of(skip)}, {"warning", remaining_risk_of(skip)}});
+  print_skip(options, fmt::format("{}: invocation {} will be skipped when {}", options.data, id.text(), when), details);
   return {};
 }
 
-Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options) {
+/// If the skip needs a confirmation, sets `doubted` to the requests whose results it may change.
+Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options,
+                                 std::optional<Result<DoubtedRequests>>& doubted) {
   const int timeout_ms = default_timeout_ms(5000);
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   const std::string path =
       fmt::format("/cluster/skip?invocation={}{}", id.text(), options.is_confirmed ? "&confirm=yes" : "");
+
+  // A member restarts as soon as the skip has committed.
+  const auto list = [&] { return unfencer_for({admin}).requests_from(0, id.batch); };
+  const Result<DoubtedRequests> listed = options.is_confirmed ? list() : DoubtedRequests();
 
   // The members may first have to elect a leader. Each request waits for more than a second.
   constexpr int max_requests = 10;
@@ -89,8 +121,10 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
       return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.skip/1 JSON", admin));
     if (page["is_pending"] != true || requests == max_requests) break;
     if (requests == 1) fmt::print(stderr, "waiting for the members to commit the skip\n");
+    std::this_thread::sleep_for(std::chrono::milliseconds(200));
   }
 
+  if (page["needs_confirmation"] == true && !doubted) doubted = list();
   if (page["outcome"] != "done")
     return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
                 fmt::format("{}: {}", admin, page["message"].get<std::string>()));
@@ -98,6 +132,8 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
   nlohmann::json details{{"admin", admin}};
   for (const char* const key : {"effect", "warning"})
     if (page[key].is_string()) details[key] = page[key];
+  if (page["break"].is_object() && options.is_confirmed)
+    details["break"] = show_break(options, listed, page["break"].get<HistoryBreak>());
   print_skip(options,
              fmt::format("the cluster will skip invocation {}; its members will resume automatically", id.text()),
              details);
@@ -110,11 +146,14 @@ ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
   if (!members) return report(members.error());
 
   std::vector<Error> errors;
+  std::optional<Result<DoubtedRequests>> doubted;
   for (const std::string& admin : *members) {
-    const auto done = skip_through_member(admin, id, options);
+    const auto done = skip_through_member(admin, id, options, doubted);
     if (done) return ExitCode::success;
     errors.push_back(done.error());
   }
+
+  if (doubted) show_break(options, *doubted, {});
   ExitCode code = ExitCode::usage;
   for (const Error& error : errors) code = std::max(code, report(error));
   return code;

@@ -13,6 +13,7 @@
 #include "base/text.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/unfence_api.hpp"
 #include "tools/dev/running_dev.hpp"
 
 namespace lockstep {
@@ -195,6 +196,18 @@ Result<std::string> find_leader_admin(const std::vector<std::string>& given) {
   };
   const auto leader = members.size() == 1 ? members.end() : std::ranges::find_if(members, leads);
   return leader == members.end() ? members.front() : *leader;
+}
+
+Unfencer unfencer_for(std::vector<std::string> members) {
+  const std::size_t count = members.size();
+  return {
+      count,
+      [members = std::move(members)](std::size_t address, const UnfenceParameters& parameters) -> Result<std::string> {
+        const auto at = LOCKSTEP_TRY(parse_admin_address(members[address]));
+        const std::string query =
+            join(parameters, "&", [](const auto& each) { return each.first + "=" + each.second; });
+        return admin_post(at, "/cluster/unfence?" + query, default_timeout_ms(5000));
+      }};
 }
 
 }  // namespace lockstep

@@ -46,4 +46,8 @@ struct Discovery {
 /// Returns the address of the member that accepts requests. If there is none, returns that of the first member.
 [[nodiscard]] Result<std::string> find_leader_admin(const std::vector<std::string>& given);
 
+class Unfencer;
+/// Returns the means to plan and take recovery steps on the members at these admin addresses.
+[[nodiscard]] Unfencer unfencer_for(std::vector<std::string> members);
+
 }  // namespace lockstep

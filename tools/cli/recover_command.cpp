@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <string>
@@ -13,6 +14,7 @@
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/unfence_api.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/diagnosis.hpp"
@@ -35,10 +37,35 @@ struct RecoverReport {
   bool is_settled = true;              ///< The cluster serves, or nothing is known against the directory.
   bool has_alert = false;              ///< A member has a condition that raises an alert.
   std::optional<StartPlan> plan = {};  ///< Of a directory.
+  std::map<std::uint64_t, DoubtedRequests> omitted = {};  ///< By member: its results that the last break omits.
 };
 
+void add_omitted_results(const Unfencer& members, const std::vector<std::string>& admins, RecoverReport& found) {
+  const Result<UnfencePlan> plan = members.plan();
+  if (!plan) return found.notes.push_back("cannot list the results of the fenced members: " + plan.error().message);
+
+  for (const MemberReport& member : plan->fenced) {
+    if (!member.keeps_state) continue;
+
+    const std::string unfence = unfence_command(admins);
+    found.faults.push_back(
+        {"omitted_results",
+         fmt::format("node {} has answered clients with results that the last break omits, and keeps that state",
+                     member.node),
+         {"settle with those clients; then, to keep the cluster's state, run: " + unfence,
+          fmt::format("or, to keep the state of node {0}, run: {1} --source {0} --confirm", member.node, unfence)},
+         "the listed results, or with that state, all results since the break"});
+
+    if (const auto omitted = members.omitted(*plan, member))
+      found.omitted.emplace(member.node, *omitted);
+    else
+      found.notes.push_back(fmt::format("node {} cannot list its results: {}", member.node, omitted.error().message));
+  }
+}
+
 Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
-  const ClusterReport cluster = query_cluster(LOCKSTEP_TRY(find_members(options.admins)), options.timeout_ms);
+  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const ClusterReport cluster = query_cluster(members, options.timeout_ms);
   const auto is_denied = [](const ClusterRow& row) { return row.error && row.error->code == ErrorCode::usage; };
   if (const auto denied = std::ranges::find_if(cluster.rows, is_denied); denied != cluster.rows.end())
     return std::unexpected(denied->error.value());
@@ -48,6 +75,14 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
                       .is_settled = cluster.verdict == ExitCode::success};
   for (const ClusterRow& row : cluster.rows)
     for (const Symptom& symptom : row.conditions) found.has_alert |= !row_of(symptom.condition).alert.empty();
+
+  // The plan would wait for each member that does not answer.
+  std::vector<std::string> answering;
+  for (const ClusterRow& row : cluster.rows)
+    if (!row.error) answering.push_back(row.admin);
+  const auto has_break = [](const ClusterRow& row) { return row.status.last_break.has_value(); };
+  if (std::ranges::count(found.faults, "fenced", &Fault::kind) != 0 && std::ranges::any_of(cluster.rows, has_break))
+    add_omitted_results(unfencer_for(answering), options.admins, found);
 
   const auto is_member = [](const ClusterRow& row) { return !row.error && !row.status.cluster.peers.empty(); };
   if (cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
@@ -81,6 +116,7 @@ void print_recover_text(const RecoverReport& found) {
       fmt::print("{:<9}{}\n", &remedy == &fault.remedies.front() ? "remedy" : "", escape_controls(remedy));
     fmt::print("at risk  {}\n\n", fault.risk);
   }
+  for (const auto& [node, results] : found.omitted) fmt::print("omitted  of node {}: {}\n", node, results.text());
   if (found.plan) fmt::print("plan     the next start {}\n", found.plan->text);
   for (const std::string& note : found.notes) fmt::print("note     {}\n", escape_controls(note));
   if (found.faults.empty() && found.is_settled)
@@ -97,6 +133,7 @@ void print_recover_json(const RecoverReport& found) {
                       {"risk", fault.risk}});
 
   nlohmann::json page{{"schema", "lockstep.recover/1"}, {"faults", faults}, {"notes", found.notes}};
+  for (const auto& [node, results] : found.omitted) page["omitted"].push_back({{"node", node}, {"results", results}});
   if (found.plan) page["plan"] = {{"step", found.plan->name}, {"description", found.plan->text}};
   print_json_line(page);
 }

@@ -103,12 +103,6 @@ class UnfenceCommand {
     return {};
   }
 
-  Result<std::string> post(std::size_t address, const UnfenceParameters& parameters) const {
-    const auto at = LOCKSTEP_TRY(parse_admin_address(members_[address]));
-    const std::string query = join(parameters, "&", [](const auto& each) { return each.first + "=" + each.second; });
-    return admin_post(at, "/cluster/unfence?" + query, default_timeout_ms(5000));
-  }
-
   /// Makes plans until `is_done` accepts one. `awaited` completes the sentence "waiting until ...".
   Result<UnfencePlan> await(const Unfencer& members, const std::string& awaited, std::int64_t limit_ms,
                             const std::function<bool(const UnfencePlan&)>& is_done) const {
@@ -134,8 +128,8 @@ class UnfenceCommand {
   }
 
   Result<void> unfence_members() {
-    members_ = LOCKSTEP_TRY(find_members(admins));
-    const Unfencer members(members_.size(), std::bind_front(&UnfenceCommand::post, this));
+    const Unfencer members = unfencer_for(LOCKSTEP_TRY(find_members(admins)));
+
     // A member that has just been fenced is restarting, and the leader may not have its hashes yet.
     const Time settled = after_ms(2000);
     const auto is_settled = [&](const UnfencePlan& plan) {
@@ -143,6 +137,7 @@ class UnfenceCommand {
     };
     const std::int64_t limit_ms = std::min<std::int64_t>(timeout_ms, default_timeout_ms(20'000));
     const UnfencePlan plan = LOCKSTEP_TRY(await(members, "the members report their states", limit_ms, is_settled));
+
     result_["source"] = plan.source.node;
     for (const std::string& error : plan.unreachable) say("warning: {}", error);
     for (const MemberReport& member : plan.fenced) {
@@ -156,6 +151,7 @@ class UnfenceCommand {
       say("no member is fenced");
       return {};
     }
+
     if (source != 0 && source != plan.source.node) return replace_leader(members, plan);
     LOCKSTEP_TRY(explain(members, plan));
     return plan.source.serves ? bring_back(members, plan) : resume(members, plan, plan.fenced.size());
@@ -164,7 +160,7 @@ class UnfenceCommand {
   /// Continues from the fenced member of --source, although another one serves.
   Result<void> replace_leader(const Unfencer& members, const UnfencePlan& plan) {
     const auto chosen = std::ranges::find(plan.fenced, source, &MemberReport::node);
-    if (!plan.dispute || chosen == plan.fenced.end())
+    if (chosen == plan.fenced.end() || (!plan.dispute && !chosen->keeps_state))
       return fail(
           ErrorCode::usage,
           fmt::format("node {} is serving clients, so the cluster keeps its state; remove --source", plan.source.node));
@@ -176,7 +172,7 @@ class UnfenceCommand {
     say("node {} must stop serving, and give up its results", plan.source.node);
     if (!is_confirmed) return confirm(members.disputed(plan, *chosen), command_from(source));
 
-    LOCKSTEP_TRY(members.fence_all(plan));
+    LOCKSTEP_TRY(members.fence_all(plan, plan.dispute ? plan.dispute->batch : chosen->fenced_batch));
     const auto are_all_fenced = [&](const UnfencePlan& now) {
       return now.fenced.size() >= plan.fenced.size() + plan.executing.size();
     };
@@ -304,9 +300,13 @@ class UnfenceCommand {
       LOCKSTEP_TRY(explain(members, next));
       return resume(members, next, attempts_left - 1);
     }
+
     result_["outcome"] = "resumed";
-    if (plan.needed_break.exists())
+    if (plan.needed_break.exists()) {
       say("the journal records the break, and the log of node {} names a bundle with the old hashes", chosen.node);
+      return await_epoch(members, plan);
+    }
+
     say("done: node {} is serving", chosen.node);
     if (plan.fenced.size() > 1)
       say("the other members stay fenced, because they would diverge again; until they are back, no other member can "
@@ -316,6 +316,46 @@ class UnfenceCommand {
     return {};
   }
 
+  /// Waits for the members that fetch the state of the new epoch by themselves.
+  Result<void> await_epoch(const Unfencer& members, const UnfencePlan& plan) {
+    say("node {} is serving", plan.source.node);
+    const auto has_ended = [&](const UnfencePlan& now) {
+      const auto is_settled = [&](const MemberReport& member) {
+        const auto fenced = std::ranges::find(now.fenced, member.node, &MemberReport::node);
+        if (fenced != now.fenced.end()) return fenced->epoch >= now.source.epoch && !fenced->is_rejoining;
+        return member.node == plan.source.node || std::ranges::count(now.agreed, member.node) != 0;
+      };
+      return !now.source.serves || std::ranges::all_of(plan.fenced, is_settled);
+    };
+    const UnfencePlan last = LOCKSTEP_TRY(await(members, "the other members have its state", timeout_ms, has_ended));
+    if (!last.source.serves) return diverged_again();
+
+    for (const MemberReport& member : last.fenced)
+      say("node {} stays fenced, because it {}", member.node,
+          member.keeps_state ? "has the state of the results that the break omits" : member.reason);
+    if (last.fenced.empty())
+      say("done: the other members have fetched its state; they diverge again unless you fix the cause");
+    else
+      say("next: fix the cause, with `upgrade` if it is in the program, and then run: {}", unfence_command(admins));
+    return {};
+  }
+
+  [[nodiscard]] std::unexpected<Error> diverged_again() const {
+    return fail(
+        ErrorCode::diverged,
+        "the members have diverged again, and none serves; to restore the service before you fix the cause, run: " +
+            unfence_command(admins));
+  }
+
+  void show_omitted(const Unfencer& members, const UnfencePlan& plan, const MemberReport& member) {
+    const auto omitted = members.omitted(plan, member);
+    if (!omitted) return say("warning: node {} cannot list its results: {}", member.node, omitted.error().message);
+
+    result_["omitted"].push_back({{"node", member.node}, {"results", *omitted}});
+    say("node {} gives up its results, which the last break omits; {}a folder diverged-* keeps its old state",
+        member.node, omitted->text());
+  }
+
   Result<void> bring_back(const Unfencer& members, const UnfencePlan& plan) {
     if (const HistoryBreak confirmed = plan.needed_break; confirmed.exists()) {
       start(members, plan);
@@ -323,8 +363,10 @@ class UnfenceCommand {
       LOCKSTEP_TRY(await(members, "the journal has the break", default_timeout_ms(20'000), is_recorded));
       say("the journal records the break");
     }
+
     // One member at a time, because each restarts twice and may be needed for the quorum.
     for (const MemberReport& member : plan.fenced) {
+      if (member.keeps_state) show_omitted(members, plan, member);
       say("node {} is fetching a new snapshot from the leader", member.node);
       bool is_back = false;
       const auto has_ended = [&](UnfencePlan now) {
@@ -337,11 +379,7 @@ class UnfenceCommand {
         return false;
       };
       const std::string awaited = fmt::format("node {} is back", member.node);
-      if (!LOCKSTEP_TRY(await(members, awaited, timeout_ms, has_ended)).source.serves)
-        return fail(
-            ErrorCode::diverged,
-            "the members have diverged again, and none serves; to restore the service before you fix the cause, run: " +
-                unfence_command(admins));
+      if (!LOCKSTEP_TRY(await(members, awaited, timeout_ms, has_ended)).source.serves) return diverged_again();
       if (!is_back)
         return fail(ErrorCode::diverged, fmt::format("a member has diverged again, so the cause is still there; see "
                                                      "`cluster status`, fix the cause, and run: {}",
@@ -354,7 +392,6 @@ class UnfenceCommand {
   }
 
   const Application* application_;
-  std::vector<std::string> members_;
   nlohmann::json result_{{"schema", "lockstep.cluster.unfence/2"}, {"outcome", "failed"}};
   std::string last_warning_;
 };

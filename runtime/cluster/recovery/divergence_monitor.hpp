@@ -8,10 +8,11 @@
 ///
 /// Otherwise it is fenced: it restarts, then stores the log and votes but applies nothing. If the leader's replies
 /// differ from the majority's, rule 1 thus fences the leader and rule 2 all others, so no acknowledged result changes.
-/// Only an operator can void served hashes, with a break or a skip.
+/// Both rules apply only to the hashes of the newest epoch (epochs.hpp).
 ///
 /// Runs on the replicator's thread.
 
+#include <algorithm>
 #include <atomic>
 #include <cstdint>
 #include <functional>
@@ -23,6 +24,7 @@
 
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
+#include "runtime/cluster/recovery/epochs.hpp"
 #include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/cluster/recovery/verdicts.hpp"
 
@@ -79,14 +81,19 @@ class DivergenceMonitor {
     if (!context_.is_log_only) return !is_fenced_;
     return leaderless_ms_ > timeouts_before_leading * options_.election_ms || is_needed_as_leader_;
   }
-  /// Returns true until this member has executed the break that an operator confirmed on it.
-  [[nodiscard]] bool awaits_break() const { return awaits_break_; }
+  [[nodiscard]] Epochs& epochs() { return epochs_; }
+  [[nodiscard]] const Epochs& epochs() const { return epochs_; }
+  /// Returns the last batch whose results this member is known to have released, or 0.
+  [[nodiscard]] std::uint64_t last_served() const { return std::max(options_.last_served.batch, context_.served.last); }
   [[nodiscard]] const std::optional<Fence>& fence() const { return fence_; }
   [[nodiscard]] std::uint64_t agreed_batch() const { return context_.agreement.agreed_batch(); }
 
   void on_handshake_done(consensus::NodeId peer, bool is_log_only);
   /// Takes a frame of the kind `checkpoint`, `served` or `fenced`.
   void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
+  /// Takes the break of a committed skip. Fences a member whose state has results that the skip changes, if clients
+  /// have seen them. Any other member replays its journal with the skip.
+  void on_skip_break(const HistoryBreak& committed);
 
  private:
   // A log-only member leaves these numbers of election timeouts to the voters that execute.
@@ -98,7 +105,6 @@ class DivergenceMonitor {
     Checkpoint hashes;
   };
 
-  [[nodiscard]] bool is_replaced_by_skip(consensus::NodeId peer, std::uint64_t batch) const;
   void handle_verdict(const AgreementVerdict& verdict);
   void compare_served(const Checkpoint& own);
   void note_served(const Checkpoint& served);
@@ -107,13 +113,18 @@ class DivergenceMonitor {
   [[nodiscard]] bool record_fence(const Fence& fence, const std::string& details);
   void stop_serving();
   void reopen_fenced();
-  void append_break();
+  void send_own_hashes(consensus::NodeId peer, std::uint64_t batch);
+  [[nodiscard]] bool has_uncompared_results() const;
+  void compare_released(consensus::NodeId peer, const Checkpoint& other);
+  void take_next_step();
+  void update_fence(const std::function<void(Fence&)>& change);
   [[nodiscard]] consensus::NodeId pass_on_log();
 
   Context& context_;
   LeadershipTransfer& transfer_;
   const Verdicts& verdicts_;
   Options options_;
+  Epochs epochs_;
   std::optional<Fence> fence_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   Checkpoint newest_served_;  ///< The newest hashes that clients have seen, as far as this member knows.
@@ -123,9 +134,8 @@ class DivergenceMonitor {
   std::uint64_t final_batch_ = 0;                ///< The checkpoint with which a fenced leader ends its term.
   bool is_fenced_ = false;
   bool must_transfer_ = false;
-  bool is_needed_as_leader_ = false;  ///< See Verdicts::must_lead().
-  bool awaits_break_ = false;
-  consensus::Term break_term_ = 0;               ///< The last term in which this member appended the break record.
+  bool is_needed_as_leader_ = false;  ///< A verdict or a break needs a leader, and no member serves.
+  NodeSet witnesses_ = 0;             ///< The voters that have had the effects which this fenced member has released.
   std::atomic<std::uint64_t> ordered_batch_{0};  ///< Relaxed: it publishes no data.
   std::uint64_t leaderless_ms_ = 0;  ///< How long a log-only member has seen a voter that executes, but no leader.
   std::optional<std::uint64_t> leaderless_since_ms_;

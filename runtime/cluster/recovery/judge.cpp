@@ -121,7 +121,9 @@ bool ClusterEvidence::may_have_released(const Member& member, std::uint64_t batc
 }
 
 CrashVerdict judge(const ClusterEvidence& evidence) {
-  if (const std::optional<Skip> skip = choose_proposal(evidence)) return {CrashVerdict::Kind::skip, *skip};
+  if (const std::optional<Skip> skip = choose_proposal(evidence))
+    return {CrashVerdict::Kind::skip, *skip, !is_unseen(evidence, skip->invocation.batch)};
+
   return {is_retry_due(evidence) ? CrashVerdict::Kind::retry : CrashVerdict::Kind::none};
 }
 

@@ -4,10 +4,10 @@
 /// Decides what a leader appends after a crash. The first row that applies decides:
 ///
 ///     The reports show                                                             Verdict
-///     ---------------------------------------------------------------------------  -------
-///     a confirmed skip, a majority, and no member that has executed the batch      skip
+///     ---------------------------------------------------------------------------  -----------------
 ///     that nobody has released the batch (1), and an operator asks for the skip    skip
 ///     that nobody has released the batch, and that the crash is reproducible (2)   skip
+///     a confirmed skip, a majority, and no member that has executed the batch      skip with a break
 ///     that a member asks for a retry, and no missing report can lead to a skip     retry
 ///     anything else                                                                none
 ///
@@ -48,8 +48,8 @@ struct CrashReport {
 
   friend bool operator==(const CrashReport&, const CrashReport&) = default;
 };
-static_assert(sizeof(CrashReport) == 240 && offsetof(CrashReport, absences) == 32);
-static_assert(offsetof(CrashReport, proposal) == 56 && offsetof(CrashReport, is_waiting) == 232);
+static_assert(sizeof(CrashReport) == 264 && offsetof(CrashReport, absences) == 32);
+static_assert(offsetof(CrashReport, proposal) == 56 && offsetof(CrashReport, is_waiting) == 256);
 
 /// What one member knows about the crashes of its cluster.
 struct ClusterEvidence {
@@ -80,6 +80,7 @@ struct CrashVerdict {
 
   Kind kind = Kind::none;
   Skip skip = {};
+  bool needs_break = false;  ///< The skip may change results that clients have.
 
   friend bool operator==(const CrashVerdict&, const CrashVerdict&) = default;
 };

@@ -149,6 +149,15 @@ TEST_CASE_FIXTURE(Cluster, "an operator's skip comes first, and needs no automat
   CHECK(verdict().skip.last_batch == 15);
 }
 
+TEST_CASE_FIXTURE(Cluster, "a confirmed skip is a break only if a member may have released the batch") {
+  halt_all();
+  node(1).proposal.has_operator = node(1).is_confirmed = 1;
+  CHECK((verdict().kind == Kind::skip && !verdict().needs_break));
+
+  node(3).first_unseen = 11;
+  CHECK((verdict().kind == Kind::skip && verdict().needs_break));
+}
+
 TEST_CASE_FIXTURE(Cluster, "a confirmed skip needs only a majority, of which none has executed the batch") {
   halt_all();
   disconnect(3);
@@ -157,6 +166,7 @@ TEST_CASE_FIXTURE(Cluster, "a confirmed skip needs only a majority, of which non
 
   node(1).is_confirmed = 1;
   CHECK(verdict().skip.scope() == SkipScope::requests);
+  CHECK(verdict().needs_break);
 
   node(2).first_unseen = 11;
   CHECK(verdict().skip.scope() == SkipScope::invocation);

@@ -38,7 +38,8 @@ std::vector<std::byte> encode(const MemberState& state) {
                             .cause = fence.cause,
                             .next = fence.next,
                             .has_objects = fence.has_objects,
-                            .is_in_rebuild = fence.is_in_rebuild};
+                            .is_in_rebuild = fence.is_in_rebuild,
+                            .compared_batch = fence.compared_batch};
 
   const std::string_view details = std::string_view(state.details).substr(0, MemberRecord::max_details_bytes);
   std::vector<std::byte> file(sizeof record + details.size());
@@ -56,7 +57,7 @@ Result<MemberState> decode(std::span<const std::byte> file, const std::string& p
   if (file.size() < sizeof record || record.checksum != checksum_of(file) || record.magic != MemberRecord().magic)
     return fail(ErrorCode::corrupt,
                 path + " is corrupt, so it is unknown whether this member is fenced; replace this member");
-  if (record.version != MemberRecord().version || record.cause > Fence::Cause::choice || record.next > Next::resume)
+  if (record.version != MemberRecord().version || record.cause > Fence::Cause::choice || record.next > Next::propose)
     return fail(ErrorCode::incompatible, path + " was written by a newer version of lockstep; use that version");
 
   const std::span<const std::byte> details = file.subspan(sizeof record);
@@ -72,7 +73,8 @@ Result<MemberState> decode(std::span<const std::byte> file, const std::string& p
                  .fetched_batch = record.fetched_batch,
                  .confirmed_break = record.confirmed_break,
                  .has_objects = record.has_objects != 0,
-                 .is_in_rebuild = record.is_in_rebuild != 0};
+                 .is_in_rebuild = record.is_in_rebuild != 0,
+                 .compared_batch = record.compared_batch};
   if (record.expected != Checkpoint()) state.fence->expected = record.expected;
   return state;
 }
@@ -127,7 +129,11 @@ bool is_valid_transition(const MemberState& from, const MemberState& to) {
   // A member executes until it has reopened, so a rebuild can still differ.
   if (before == Next::wait && after == Next::wait && to.fence->cause == Fence::Cause::rebuild) return true;
   if (to.fence->batch != from.fence->batch) return may_replay_again && (after == Next::wait || after == Next::fetch);
-  return before == Next::wait ? after != Next::load : after != Next::wait;
+
+  const bool acts_on_break = after == Next::resume && to.fence->confirmed_break.exists();
+  if (acts_on_break && before != Next::propose && before != Next::resume) return false;
+  if (before == Next::wait || before == Next::propose) return after != Next::load;
+  return after != Next::wait;
 }
 
 Result<MemberState> read_member_state(Disk& disk, const std::string& directory) {
@@ -157,15 +163,29 @@ Result<void> change_member_state(Disk& disk, const std::string& directory,
   change(next);
   LOCKSTEP_ASSERT(is_valid_transition(current, next), "a member's state must follow its diagram");
 
+  if (next == current) return {};
+
   LOCKSTEP_TRY(replace_old_marker(disk, directory, current));
   return replace_file(disk, directory, MemberRecord::file_name, encode(next));
 }
 
 Result<void> store_fence(Disk& disk, const std::string& directory, const Fence& fence, const std::string& details) {
   return change_member_state(disk, directory, [&](MemberState& state) {
+    const std::uint64_t compared_batch = state.fence.value_or(fence).compared_batch;
     state.fence = fence;
+    state.fence->compared_batch = std::max(fence.compared_batch, compared_batch);
     if (!details.empty()) state.details = details;
   });
+}
+
+Result<std::optional<Fence>> change_fence(Disk& disk, const std::string& directory,
+                                          const std::function<void(Fence&)>& change) {
+  std::optional<Fence> changed;
+  LOCKSTEP_TRY(change_member_state(disk, directory, [&](MemberState& state) {
+    if (state.fence) change(*state.fence);
+    changed = state.fence;
+  }));
+  return changed;
 }
 
 Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,

@@ -7,7 +7,10 @@
 ///     From        To                     When
 ///     ----------  ---------------------  -----------------------------------------------------------
 ///     executing   wait, fetch            It diverges. It fetches at once if no client has seen that.
-///     wait        fetch, resume          An operator gives the order.
+///     wait        fetch, resume, propose An operator gives the order.
+///     wait        fetch                  Its state is of an earlier epoch (epochs.hpp).
+///     propose     resume                 The break has committed. A resumption with a break has no other origin.
+///     propose     wait                   Another member serves, or another break has committed.
 ///     wait        executing, wait        It has only failed to replay, and a start tries that again.
 ///     an order    another order          The snapshot arrives or is unusable, or an operator decides.
 ///     load        executing              A start completes the order. Likewise from resume.
@@ -41,10 +44,11 @@ struct Fence {
     choice,     ///< Those of the state that an operator has chosen.
   };
   enum class Next : std::uint8_t {
-    wait,    ///< For an operator.
-    fetch,   ///< The member downloads a new snapshot from the leader.
-    load,    ///< The next start continues from that snapshot.
-    resume,  ///< The next start continues from this member's own state.
+    wait,     ///< For an operator.
+    fetch,    ///< The member downloads a new snapshot from the leader.
+    load,     ///< The next start continues from that snapshot.
+    resume,   ///< The next start continues from this member's own state.
+    propose,  ///< The member asks the leader to commit a break, and then resumes.
   };
 
   std::uint64_t batch = 0;                  ///< Index of the batch after which the hashes differed.
@@ -53,9 +57,10 @@ struct Fence {
   std::uint64_t equal_batch = 0;  ///< The last batch at which the hashes are known to have been equal.
   Next next = Next::wait;
   std::uint64_t fetched_batch = 0;    ///< For Next::load.
-  HistoryBreak confirmed_break = {};  ///< For Next::resume.
+  HistoryBreak confirmed_break = {};  ///< For Next::propose and Next::resume.
   bool has_objects = false;           ///< The member has kept its hosted objects.
   bool is_in_rebuild = false;         ///< The rebuild of a hosted object has differed, perhaps during a replay.
+  std::uint64_t compared_batch = 0;   ///< A majority had this member's effects at this batch, whatever their states.
 
   [[nodiscard]] bool has_lost_state() const { return cause == Cause::replay || cause == Cause::rebuild; }
   /// Returns a text such as "diverged from the majority at batch 64". Its subject is the member.
@@ -97,8 +102,9 @@ struct MemberRecord {
   std::uint8_t has_objects = 0;
   std::uint8_t is_in_rebuild = 0;
   std::uint8_t zero[3] = {};
+  std::uint64_t compared_batch = 0;
 };
-static_assert(sizeof(MemberRecord) == 160 && offsetof(MemberRecord, confirmed_break) == 56);
+static_assert(sizeof(MemberRecord) == 168 && offsetof(MemberRecord, confirmed_break) == 56);
 static_assert(offsetof(MemberRecord, expected) == 80 && offsetof(MemberRecord, is_removed) == 152);
 
 [[nodiscard]] bool is_valid_transition(const MemberState& from, const MemberState& to);
@@ -110,9 +116,13 @@ static_assert(offsetof(MemberRecord, expected) == 80 && offsetof(MemberRecord, i
 [[nodiscard]] Result<void> change_member_state(Disk& disk, const std::string& directory,
                                                const std::function<void(MemberState&)>& change);
 
-/// Begins or updates the fence. Keeps the earlier details if `details` is empty.
+/// Begins or updates the fence. Keeps the earlier details if `details` is empty, and a higher Fence::compared_batch.
 [[nodiscard]] Result<void> store_fence(Disk& disk, const std::string& directory, const Fence& fence,
                                        const std::string& details = {});
+
+/// Changes the stored fence, if there is one, and returns it. The other fields keep their stored values.
+[[nodiscard]] Result<std::optional<Fence>> change_fence(Disk& disk, const std::string& directory,
+                                                        const std::function<void(Fence&)>& change);
 
 /// Records that batch `index` removed node `self`, as reported by node `reported_by`. Returns the error with which the
 /// removed node stops.

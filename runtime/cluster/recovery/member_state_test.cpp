@@ -37,7 +37,7 @@ TEST_CASE("a member's state round-trips through its record, which matches its go
   REQUIRE(store_fence(at.disk, "data", {64}));
   CHECK(at.read().fence == Fence{64});
 
-  const Fence ordered{64, right, Cause::leader, 60, Next::resume, 70, {58, 170, 66}, true, true};
+  const Fence ordered{64, right, Cause::leader, 60, Next::propose, 70, {58, 170, 66}, true, true, 65};
   const MemberState state{ordered, "node 1: batch 64\n", 12, true};
   REQUIRE(change_member_state(at.disk, "data", [&](MemberState& next) { next = state; }));
   CHECK(at.read() == state);
@@ -66,12 +66,17 @@ TEST_CASE("a fence ends only after an order or a successful replay, and a remova
   const auto fenced = [](Next next, Cause cause = Cause::majority, std::uint64_t batch = 64) {
     return MemberState{Fence{.batch = batch, .cause = cause, .next = next}};
   };
-  const MemberState states[] = {{}, fenced(Next::wait), fenced(Next::fetch), fenced(Next::load), fenced(Next::resume)};
+  const MemberState states[] = {
+      {}, fenced(Next::wait), fenced(Next::fetch), fenced(Next::load), fenced(Next::resume), fenced(Next::propose)};
   // Each row is a state, and each column the next one.
-  constexpr std::string_view allowed[] = {"xxx..", ".xx.x", "..xxx", "x.xxx", "x.xxx"};
+  constexpr std::string_view allowed[] = {"xxx...", ".xx.xx", "..xxxx", "x.xxxx", "x.xxxx", ".xx.xx"};
   for (std::size_t from = 0; from != std::size(states); ++from)
     for (std::size_t to = 0; to != std::size(states); ++to)
       CHECK_MESSAGE(is_valid_transition(states[from], states[to]) == (allowed[from][to] == 'x'), from, " to ", to);
+
+  const MemberState after_break{Fence{.batch = 64, .next = Next::resume, .confirmed_break = {58, 170, 66}}};
+  CHECK(is_valid_transition(fenced(Next::propose), after_break));
+  CHECK_FALSE(is_valid_transition(fenced(Next::wait), after_break));
 
   CHECK(is_valid_transition(fenced(Next::wait, Cause::replay), {}));
   CHECK(is_valid_transition(fenced(Next::wait, Cause::replay), fenced(Next::wait, Cause::replay, 32)));

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "journal/snapshot/snapshot_install.hpp"
+#include "runtime/cluster/recovery/start_steps.hpp"
 
 namespace lockstep {
 namespace {
@@ -52,6 +53,8 @@ constexpr Row start_table[] = {
      {load_fetched_state, "load_fetched_state", "ends the fence, and continues from the leader's state"}},
     {[](Facts f) { return has_order(f, Next::resume); },
      {resume_own_state, "resume_own_state", "ends the fence, and continues from the member's own state"}},
+    {[](Facts f) { return f.pending_break.exists() && !f.member.fence; },
+     {enter_epoch, "enter_epoch", "archives the hashes and snapshots that a confirmed skip has replaced"}},
 
     {[](Facts f) { return !f.journal; },
      {recover_journal, "recover_journal", "verifies the journal, and truncates a torn tail"}},
@@ -91,6 +94,7 @@ Result<StartFacts> read_start_facts(Disk& disk, const std::string& directory, co
   facts.is_last_build = state.last_build.id == build;
   facts.is_upgrading = state.activation_index > state.snapshot_index;
   facts.snapshot_batch = state.snapshot_index;
+  facts.pending_break = cluster::find_pending_break(disk, directory, state);
   return facts;
 }
 

@@ -36,6 +36,7 @@ struct StartFacts {
   cluster::MemberState member = {};
   CrashRecord crash_record = {};
   std::optional<JournalFacts> journal = {};  ///< Unknown until the step `recover_journal` has run.
+  HistoryBreak pending_break = {};           ///< The result of find_pending_break().
 };
 
 enum class StartStep : std::uint8_t {
@@ -43,6 +44,7 @@ enum class StartStep : std::uint8_t {
   install_snapshot,
   load_fetched_state,
   resume_own_state,
+  enter_epoch,
   recover_journal,
   found_cluster,
   leave_cluster,

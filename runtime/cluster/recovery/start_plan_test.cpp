@@ -20,17 +20,19 @@ using enum StartStep;
 void for_all_facts(const std::function<void(const StartFacts&)>& visit) {
   std::vector<std::optional<Fence>> fences(1);
   for (const Fence::Cause cause : {Fence::Cause::majority, Fence::Cause::replay})
-    for (const Fence::Next next : {Fence::Next::wait, Fence::Next::fetch, Fence::Next::load, Fence::Next::resume})
+    for (const Fence::Next next :
+         {Fence::Next::wait, Fence::Next::fetch, Fence::Next::load, Fence::Next::resume, Fence::Next::propose})
       fences.emplace_back(Fence{.batch = 64, .cause = cause, .next = next});
 
   for (const std::optional<Fence>& fence : fences) {
-    for (unsigned bits = 0; bits != 1U << 13U; ++bits) {
+    for (unsigned bits = 0; bits != 1U << 14U; ++bits) {
       const auto bit = [bits](unsigned number) { return (bits >> number & 1U) != 0; };
       StartFacts facts{
           bit(0), bit(1), bit(2), bit(3), bit(4), bit(5) ? 64U : 0U, {.fence = fence, .is_removed = bit(6)}};
       if (bit(7)) facts.journal = {bit(8), bit(9), bit(10)};
       facts.crash_record.wait.is_waiting = bit(11);
       facts.crash_record.crash = {.invocation = {.id = {50, 0, 1}}, .count = bit(12) ? 2U : 1U};
+      if (bit(13)) facts.pending_break = {49, 120, 55};
       visit(facts);
     }
   }
@@ -48,6 +50,7 @@ TEST_CASE("each row of the start table applies to some facts, and none executes 
     CHECK(facts.is_member == facts.is_configured_as_member);
     CHECK_FALSE((facts.is_member && facts.has_pending_install));
     CHECK((!facts.is_member || facts.crash_record.wait.is_waiting == 0 || facts.journal->is_superseded));
+    CHECK((!facts.pending_break.exists() || step == retry_replay));
     CHECK((step == retry_replay) == facts.member.fence.has_value());
     if (step == retry_replay) CHECK((facts.member.fence->cause == Fence::Cause::replay && facts.is_last_build));
   });

@@ -267,11 +267,23 @@ void Verdicts::append_verdict() {
 
   // Cluster time stands still while no leader serves.
   if (skips && !verdict.skip.has_only_id()) verdict.skip.time_ns = context_.clock.wall_ns();
+  if (skips && verdict.needs_break) {
+    LOCKSTEP_ASSERT(verdict.skip.is_by_operator(), "only an operator may decide on a break");
+    verdict.skip.history_break = break_of(verdict.skip);
+  }
   if (!context_.sequencer.seal_verdict(skips ? &verdict.skip : nullptr)) return;
 
   judged_term_ = context_.engine.status().term;
   appended_batch_ = context_.sequencer.end().index;
   asked_since_ms_.reset();
+}
+
+/// Any later batch may depend on what the skip changes. Blocking.
+HistoryBreak Verdicts::break_of(const Skip& skip) const {
+  const std::uint64_t first = skip.invocation.batch;
+  const std::uint64_t earlier_end = context_.writer.hard_state().confirmed_break.last_batch;
+  const std::uint64_t last = std::max(context_.sequencer.end().index, earlier_end + 1);
+  return break_over(context_.disk, context_.directory, first, last).value_or(HistoryBreak{first - 1, 0, last});
 }
 
 // Act.
@@ -284,7 +296,7 @@ void Verdicts::note_committed(std::uint64_t committed) {
 
     verdict_batch_ = index;
     const std::optional<Skip> skip = skipped_by(batch);
-    if (skip) skips_.note_record(*skip, index);
+    if (skip) std::erase(skips_.unrecorded, *skip);
 
     if (is_waiting() && index > wait_.handled_batch) {
       unhandled_.push_back({index, skip});
@@ -300,6 +312,8 @@ void Verdicts::act() {
     LOCKSTEP_ASSERT(batch <= context_.pool.committed().read(), "a member must act only on a committed verdict");
     unhandled_.pop_front();
     if (skip) adopt(*skip);
+    // A start may have found the skip only in the journal. The next one enters its epoch only if it has a file.
+    if (skip && skip->history_break.exists()) note_stored(store_skip(context_.disk, context_.directory, *skip));
     if (context_.state.failed() || !is_waiting() || batch <= wait_.handled_batch) continue;
 
     const bool ends_wait = skip || !options_.is_halted;
@@ -314,6 +328,9 @@ void Verdicts::act() {
 /// Stores a skip that has committed, and passes it on to the peers.
 void Verdicts::adopt(const Skip& skip) {
   if (is_known(skip) || context_.state.failed()) return;
+
+  if (skip.history_break.exists() && on_break_) on_break_(skip.history_break);
+  if (context_.state.failed()) return;
   if (const auto stored = store_skip(context_.disk, context_.directory, skip); !stored)
     return context_.state.fail_with(stored.error());
 
@@ -334,20 +351,14 @@ bool Verdicts::is_known(const Skip& skip) const {
   return skip.end_batch() < skips_.first_batch || std::ranges::count(skips_.all, skip) != 0;
 }
 
-bool Verdicts::is_voided_by_record(std::uint64_t batch) const {
-  return std::ranges::any_of(skips_.record_batches, [batch](const auto& entry) {
-    const auto& [name, record_batch] = entry;
-    return name.first.batch <= batch && batch < record_batch;
-  });
-}
-
 int Verdicts::append_uncopied_skips() {
   if (!context_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
 
   int sealed = 0;
   for (std::vector<Skip>& uncopied = skips_.unrecorded; !uncopied.empty(); ++sealed) {
     // The range may include batches that a crash has lost. Fill it, so that new requests come after it.
-    const bool must_fill = context_.sequencer.end().index < uncopied.front().end_batch();
+    const std::uint64_t end_batch = std::max(uncopied.front().end_batch(), uncopied.front().history_break.last_batch);
+    const bool must_fill = context_.sequencer.end().index < end_batch;
     if (!(must_fill ? context_.sequencer.seal_checkpoint() : context_.sequencer.seal_verdict(&uncopied.front())))
       return sealed;
     if (!must_fill) uncopied.erase(uncopied.begin());
@@ -370,13 +381,13 @@ void Verdicts::update_hard_state() {
 
 // The operator's requests.
 
-std::future<Result<Skip>> Verdicts::request(const InvocationId& id, bool is_confirmed) {
+std::future<SkipAnswer> Verdicts::request(const InvocationId& id, bool is_confirmed) {
   Request request{id, is_confirmed};
   auto outcome = request.outcome.get_future();
 
   const std::lock_guard guard(mutex_);
   if (is_busy_.exchange(true, std::memory_order_relaxed)) {
-    request.outcome.set_value(fail(ErrorCode::incomplete, "another skip request is in progress; try again"));
+    request.outcome.set_value({fail(ErrorCode::busy, "another skip request is in progress; try again")});
   } else {
     next_request_ = std::move(request);
   }
@@ -394,7 +405,7 @@ void Verdicts::serve_request() {
   if (!outcome) return;
   if (context_.state.failed()) outcome = std::unexpected(context_.state.failure());
 
-  request_->outcome.set_value(std::move(*outcome));
+  request_->outcome.set_value({std::move(*outcome), request_->needs_confirmation});
   request_.reset();
   is_busy_.store(false, std::memory_order_relaxed);
 }
@@ -433,6 +444,7 @@ std::optional<Result<Skip>> Verdicts::try_request(Request& request) {
 
     Skip skip = options_.choice.by_operator().within(first_unseen, known.last_batch);
     if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
+    if (first_unseen > id.batch) skip.history_break = break_of(skip);
     adopt(skip);
     return skip;
   }
@@ -447,7 +459,7 @@ std::optional<Result<Skip>> Verdicts::try_request(Request& request) {
   return explain_refusal(known);
 }
 
-std::unexpected<Error> Verdicts::explain_refusal(const ClusterEvidence& evidence) const {
+std::unexpected<Error> Verdicts::explain_refusal(const ClusterEvidence& evidence) {
   const InvocationId& id = request_->id;
   std::vector<std::string> silent;
   std::vector<std::string> unsure;
@@ -464,6 +476,7 @@ std::unexpected<Error> Verdicts::explain_refusal(const ClusterEvidence& evidence
   if (request_->is_confirmed || is_allowed || (silent.empty() && unsure.empty()))
     return fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again");
 
+  request_->needs_confirmation = true;
   const Skip skip = options_.choice.by_operator().within(unsure.empty() ? 0 : no_unseen_batch, evidence.last_batch);
   const std::string coverage = fmt::format("; the skip {}, up to batch {}", effect_of(skip), skip.end_batch());
   if (silent.empty()) return needs_confirmation(id, join(unsure, " and ") + " cannot rule that out" + coverage);

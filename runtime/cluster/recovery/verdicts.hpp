@@ -8,10 +8,11 @@
 /// 3. **Judge.** The leader appends the verdict that judge() derives from the reports.
 /// 4. **Act.** Once a verdict has committed, the member stores any skip, and replays once.
 ///
-/// The invariants, which tests/models/verdicts.pml checks:
+/// The invariants follow. tests/models/verdicts.pml checks them for the skips without a break.
 ///
 /// * A waiting member executes nothing. Its wait is durable before it reports.
 /// * Only a committed verdict after its last report ends a wait. A halted member stays waiting after a retry.
+/// * A skip that may change a released result has a break, and so begins an epoch (epochs.hpp).
 /// * A verdict is synced before it is acknowledged, in every durability mode.
 /// * A member's skip file is a copy of a committed record. A peer gets those copies before any batch.
 /// * A member that a verdict may pass over waits too, before it takes a batch from a waiting leader. That is a member
@@ -24,10 +25,12 @@
 #include <atomic>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <future>
 #include <map>
 #include <mutex>
 #include <optional>
+#include <utility>
 #include <vector>
 
 #include "journal/repair/skips.hpp"
@@ -40,6 +43,12 @@
 #include "runtime/crash/skip_policy.hpp"
 
 namespace lockstep::cluster {
+
+/// The outcome of an operator's request for a skip.
+struct SkipAnswer {
+  Result<Skip> skip;
+  bool needs_confirmation = false;  ///< The skip was refused, because it would be a break.
+};
 
 class Verdicts {
  public:
@@ -59,7 +68,7 @@ class Verdicts {
 
   /// Asks to skip the invocation in which this node has crashed. The result is ready once the skip has committed, or
   /// after at most 1.7 s. judge.hpp has the conditions, with and without `is_confirmed`.
-  [[nodiscard]] std::future<Result<Skip>> request(const InvocationId& id, bool is_confirmed);
+  [[nodiscard]] std::future<SkipAnswer> request(const InvocationId& id, bool is_confirmed);
 
   /// Takes the four steps as far as they can go. Call periodically.
   void poll();
@@ -73,6 +82,9 @@ class Verdicts {
     return !inspects_requests_ || inspect(leader, request);
   }
 
+  /// Sets a callback that receives the break of a committed skip, before the member stores that skip.
+  void on_break(std::function<void(const HistoryBreak&)> listener) { on_break_ = std::move(listener); }
+
   void on_connected(consensus::NodeId peer);
   void on_skip(const Skip& skip) { adopt(skip); }
   void on_report(consensus::NodeId peer, const CrashReport& report);
@@ -82,17 +94,16 @@ class Verdicts {
   [[nodiscard]] bool must_lead() const;
   /// Returns true if `peer` executes, but may yet crash where a member waits.
   [[nodiscard]] bool is_before_crash(consensus::NodeId peer) const;
-  /// Returns true if `batch` lies between an operator's skip and its committed record. Members may have hashed such a
-  /// batch without the skip.
-  [[nodiscard]] bool is_voided_by_record(std::uint64_t batch) const;
+  [[nodiscard]] const std::vector<Skip>& skips() const { return skips_.all; }
 
  private:
   struct Request {
     InvocationId id;
     bool is_confirmed = false;
-    std::promise<Result<Skip>> outcome = {};
+    std::promise<SkipAnswer> outcome = {};
     std::uint64_t began_ms = 0;
     bool is_ordered = false;  ///< The report now has the confirmation.
+    bool needs_confirmation = false;
   };
 
   // Wait.
@@ -112,6 +123,7 @@ class Verdicts {
 
   // Judge.
   void append_verdict();
+  [[nodiscard]] HistoryBreak break_of(const Skip& skip) const;
 
   // Act.
   void act();
@@ -122,7 +134,7 @@ class Verdicts {
 
   void serve_request();
   [[nodiscard]] std::optional<Result<Skip>> try_request(Request& request);
-  [[nodiscard]] std::unexpected<Error> explain_refusal(const ClusterEvidence& evidence) const;
+  [[nodiscard]] std::unexpected<Error> explain_refusal(const ClusterEvidence& evidence);
   [[nodiscard]] const Skip* find_decided(const InvocationId& id) const;
 
   Context& context_;
@@ -132,6 +144,7 @@ class Verdicts {
   Options options_;
   CrashFile* file_;
   Skips& skips_ = options_.skips;
+  std::function<void(const HistoryBreak&)> on_break_;
 
   VerdictWait wait_;  // A copy of the stored one.
   std::deque<CommittedVerdict> unhandled_;

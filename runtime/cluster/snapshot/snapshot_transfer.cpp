@@ -247,13 +247,17 @@ void SnapshotTransfer::ask_for_state() {
 bool SnapshotTransfer::adopt_state(std::uint64_t index) {
   if (index < wanted_state_ || index > std::min(context_.pool.committed().read(), context_.pool.durable().read()))
     return false;
-  Fence fence = *divergence_.fence();
-  fence.next = Fence::Next::load;
-  fence.fetched_batch = index;
+
+  // An operator may have given another order since.
+  const auto order_load = [index](MemberState& state) {
+    if (!state.fence || state.fence->next != Fence::Next::fetch) return;
+    state.fence->next = Fence::Next::load;
+    state.fence->fetched_batch = index;
+  };
   const std::string& directory = context_.directory;
   auto stored = context_.disk.rename(directory + "/" + install_snapshot_name, directory + "/" + snapshot_name(index));
   if (stored) stored = context_.disk.sync_directory(directory);
-  if (stored) stored = store_fence(context_.disk, directory, fence);
+  if (stored) stored = change_member_state(context_.disk, directory, order_load);
   if (stored)
     context_.state.request_reopening();
   else

@@ -289,6 +289,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_reply:
     case PeerFrameKind::skip:
     case PeerFrameKind::crash_report:
+    case PeerFrameKind::epoch:
     case PeerFrameKind::upgrade:
     case PeerFrameKind::hash_secret:
       break;
@@ -389,6 +390,14 @@ Result<CrashReport> read_crash_report(std::span<const std::byte> body) {
   return *read;
 }
 
+Result<EpochReport> read_epoch_report(std::span<const std::byte> body) {
+  const auto is_valid = [](const HistoryBreak& range) { return !range.exists() || range.covers(range.last_batch); };
+  const auto read = read_body<EpochReport>(body);
+  if (!read || read->outcome > ProposalOutcome::outdated || !is_valid(read->committed) || !is_valid(read->proposed))
+    return bad("epoch frame is malformed");
+  return *read;
+}
+
 Result<TermBody> read_term(std::span<const std::byte> body) {
   const auto read = read_body<TermBody>(body);
   if (!read) return bad("term_question or term_reply has the wrong length");
@@ -406,7 +415,7 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::fenced &&
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::epoch &&
          header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 

@@ -43,6 +43,7 @@
 ///     term_reply       TermBody: sent only if the term matches
 ///     skip             a Skip that the cluster has committed
 ///     crash_report     a CrashReport (runtime/cluster/recovery/judge.hpp)
+///     epoch            an EpochReport: sent after the handshake, and whenever it changes
 ///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_group.hpp)
 ///     alive            empty: keepalive
 ///
@@ -106,6 +107,7 @@ enum class PeerFrameKind : std::uint8_t {
   crash_report = 29,
   served = 30,
   fenced = 31,
+  epoch = 32,
 };
 
 struct PeerFrameHeader {
@@ -266,6 +268,19 @@ struct CheckpointBody {
   Digest chain;
 };
 static_assert(sizeof(CheckpointBody) == 72 && std::has_unique_object_representations_v<CheckpointBody>);
+
+enum class ProposalOutcome : std::uint32_t { open, committed, outdated };
+
+/// See runtime/cluster/recovery/epochs.hpp.
+struct EpochReport {
+  HistoryBreak committed = {};  ///< The last break that the sender knows, or zeros.
+  HistoryBreak proposed = {};   ///< The break after which an operator wants the sender's state to continue, or zeros.
+  std::uint32_t is_rejoining = 0;  ///< 1 if the sender is fenced, and fetches the state without an operator.
+  ProposalOutcome outcome = ProposalOutcome::open;  ///< Of the receiver's proposal. A leader sends it once.
+
+  friend bool operator==(const EpochReport&, const EpochReport&) = default;
+};
+static_assert(sizeof(EpochReport) == 56 && std::has_unique_object_representations_v<EpochReport>);
 static_assert(offsetof(CheckpointBody, root) == 24 && offsetof(CheckpointBody, chain) == 56);
 
 struct TermBody {
@@ -334,6 +349,7 @@ struct PeerMessage {
 [[nodiscard]] Result<HashSecret> read_hash_secret(std::span<const std::byte> body);
 [[nodiscard]] Result<Skip> read_skip(std::span<const std::byte> body);
 [[nodiscard]] Result<CrashReport> read_crash_report(std::span<const std::byte> body);
+[[nodiscard]] Result<EpochReport> read_epoch_report(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
 

@@ -13,7 +13,7 @@ from host_faults import stop_and_corrupt
 from node import Redis, capture, run, wait_until
 from poison_node import poison_add, poison_probe, poison_total, unban
 from programs import lockstep, poison
-from support import fails, reload
+from support import fails, journal_records, reload, run_json
 
 crash_value = 666  # See poison/poison.cpp.
 fixed = {"POISON_FIXED": "1"}
@@ -258,32 +258,56 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
     )
     skip(cluster, invocation, cluster.admin(0), "--confirm")
     assert poison_add(cluster, 1) == 1
+    (record,) = journal_records(lockstep, cluster.data(0), "--type", "skip")
+    assert "break" in json.dumps(record) and not journal_records(lockstep, cluster.data(0), "--type", "break")
     cluster.stop_and_verify()
 
 
-def test_a_member_that_has_executed_a_skipped_request_cannot_oppose_the_skip(new_cluster):
-    """The request crashes only the followers. The leader answers it, fails, and returns right after the skip."""
+def skip_after_the_leader_has_served(new_cluster):
+    """A request crashes only the followers. The leader answers it and two more, fails, and returns after the skip."""
     settings = {"cluster.election_ms": 2000, "genesis.checkpoint_interval": 1}  # The command must await an election.
     cluster = new_cluster(poison, settings, resp=True, start=False)
+    cluster.admin_to_bind = lambda i: cluster.network.address(i, "admin")
     cluster.env[0] = fixed
     cluster.start(0, 1, 2)
     cluster.change("transfer", 1)
     assert poison_add(cluster, crash_value) == crash_value
     assert cluster.wait_halted() == [1, 2]
+    assert [poison_add(cluster, 100) for _ in range(2)] == [crash_value + 100, crash_value + 200]
 
+    seq = journal_records(lockstep, cluster.data(0), "--type", "poison.Add")[-1]["seq"]
+    compare = (lockstep, "cluster", "compare", "--last=1", cluster.data(0))
+    cluster.wait("the replies have a hash", lambda: run_json(*compare)["checkpoints"][0]["seq"] >= seq)
     cluster.kill(0)
-    invocation = cluster.nodes[1].status()["halted"]["invocation"]
-    run(lockstep, "recover", "skip", invocation, "--admin", cluster.admin(1), "--confirm")
+
+    command = (lockstep, "recover", "skip", cluster.nodes[1].status()["halted"]["invocation"])
+    command += ("--admin", cluster.admin(1))
+    for output in capture(*command, status=5).stdout, run(*command, "--confirm"):
+        assert "may differ from what clients were told" in output and f"seq {seq} " in output, output
+
     cluster.launch(0)
     unban(cluster.nodes[cluster.leader(among=(1, 2))])
-    assert poison_add(cluster, 1) == 1
+    assert poison_add(cluster, 1) == 1  # The skip covers all requests of that type.
+    assert "last_break" in cluster.nodes[cluster.leader(among=(1, 2))].status()
+    cluster.wait("the old leader is fenced", lambda: "fenced" in cluster.nodes[0].try_status())
+    return cluster
 
-    cluster.wait(
-        "the old leader is fenced", lambda: poison_add(cluster, 0) and "fenced" in cluster.nodes[0].try_status()
-    )
-    run(lockstep, "recover", "unfence", "--confirm", "--admin", *cluster.admins())
+
+@pytest.mark.parametrize("keeps_skip", [True, False])
+def test_a_member_keeps_the_results_that_a_skip_omits_until_an_operator_chooses(new_cluster, keeps_skip):
+    cluster = skip_after_the_leader_has_served(new_cluster)
+    admins = ("--admin", *cluster.admins())
+    (omitted,) = run_json(lockstep, "recover", *admins, status=5)["omitted"]
+    assert omitted["node"] == 1 and str(crash_value + 200) in omitted["results"]["requests"][-1]["told"], omitted
+
+    if not keeps_skip:
+        fails(1, ["--confirm"], lockstep, "recover", "unfence", *admins, "--source", "1")
+        chosen = run_json(lockstep, "recover", "unfence", *admins, "--source", "1", "--confirm")
+        assert chosen["break"]["equal_seq"] == omitted["results"]["equal_seq"] > 1
+    assert "--confirm" not in run(lockstep, "recover", "unfence", *admins)
+
     cluster.wait_converged()
-    assert [poison_total(node) for node in cluster.nodes] == [1] * 3
+    assert [poison_total(node) for node in cluster.nodes] == [1 if keeps_skip else crash_value + 201] * 3
     cluster.stop_and_verify()
 
 

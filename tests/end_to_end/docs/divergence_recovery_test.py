@@ -355,11 +355,13 @@ def test_all_members_have_lost_the_state(incident, reads_clock):
         os.remove(max(glob.glob(f"{cluster.data(incident.first_leader)}/snap-*")))
     incident.crash(0, 1, 2)
     preview, confirmed = incident.steps("The state that clients saw is lost")
-    confirm(preview, confirmed, cluster.data(0))
+    assert "the other members have fetched its state" in confirm(preview, confirmed, cluster.data(0))
+    cluster.wait_healthy()
     assert glob.glob(f"{cluster.data(cluster.leader())}/bundle-*")
     now = total(incident.leader())
     assert now != told
-    incident.repair(now, has_break=True)
+    run(*incident.steps("Some members are fenced")[1], "--max-pause", "60")
+    incident.check_repaired(now, has_break=True)
     cluster.program = cards_fixed
     cluster.add_voter(3, 4)
     cluster.wait("the new member knows the break", lambda: "last_break" in cluster.nodes[3].try_status())

@@ -6,6 +6,7 @@ TEST_EARLIER_CHECKOUT is the absolute path of a built checkout of that version. 
 import http.client
 import json
 import os
+import re
 import shutil
 import threading
 import time
@@ -16,9 +17,9 @@ import pytest
 
 from backups import BackupRun, end_of
 from client_scenario_test import Programs, Scenario, freeze_leader, kill_leader, run_scenario, upgrade
-from node import Process, run, timeout_s
-from programs import bank_second, lockstep
-from support import load, run_json, serve
+from node import Process, capture, run, timeout_s
+from programs import bank_second, cards_fixed, lockstep
+from support import journal_records, load, run_json, serve
 
 checkout = os.environ.get("TEST_EARLIER_CHECKOUT")
 pytestmark = pytest.mark.skipif(not checkout, reason="TEST_EARLIER_CHECKOUT does not name an earlier version")
@@ -242,3 +243,93 @@ def test_member_that_missed_the_upgrade_returns_or_is_replaced(work, new_cluster
             cluster.change("remove", missing_id)
         depositor.wait_for_progress()
     verify_both_releases(cluster)
+
+
+def last_hashed_seq(data):
+    listed = json.loads(capture(lockstep, "cluster", "compare", "--last=1", data, "--json").stdout)
+    return max((each["seq"] for each in listed["checkpoints"]), default=0)
+
+
+def drive(cluster, message="Drive", **fields):
+    """Sends a request to cards/road.hpp, and waits until each member that executes has hashed it. Returns the reply."""
+    send = cluster.nodes[cluster.leader()].client_command(
+        "send", "cards.Road/1", f"cards.{message}", json.dumps(fields)
+    )
+    output = run(*send)
+
+    seq = journal_records(lockstep, cluster.data(cluster.leader()), "--type", f"cards.{message}")[-1]["seq"]
+    for i in cluster.running():
+        is_fenced = "fenced" in cluster.nodes[i].status()
+        cluster.wait("it is hashed", lambda: is_fenced or last_hashed_seq(cluster.data(i)) >= seq)
+    return output
+
+
+def lose_state(cluster, hosts):
+    """Kills members whose replay then differs, because only their processes had a cached toll."""
+    for i in hosts:
+        cluster.kill(i)
+    cluster.start(*hosts)
+    cluster.wait("they are fenced", lambda: all("fenced" in cluster.nodes[i].try_status() for i in hosts))
+
+
+def outdate_cache(cluster, cents):
+    drive(cluster)
+    drive(cluster, "SetToll", cents=cents)
+    for i in range(3):
+        run(lockstep, "cluster", "snapshot", cluster.admin(i))
+    return drive(cluster)
+
+
+@pytest.mark.usefixtures("idle_checkpoints")
+def test_a_skip_a_break_and_a_fenced_member_survive_the_upgrade(work, new_cluster):
+    earlier = f"{work}/releases/cards-1"
+    os.mkdir("releases")
+    shutil.copy(find("build/main/tests/programs/cards/cards"), earlier)
+    shutil.copy(cards_fixed, "releases/cards-2")
+    settings = {"node.releases": f"{work}/releases", "cluster.election_ms": 1000, "snapshots.on_shutdown": False}
+    cluster = new_cluster(earlier, settings, start=False)
+    cluster.admin_to_bind = lambda i: cluster.network.address(i, 7171)
+    cluster.start(0, 1, 2)
+    admins = "--admin", *cluster.admins()
+
+    drive(cluster, "SetToll", cents=5)
+    outdate_cache(cluster, 9)
+    lose_state(cluster, range(3))
+    run(earlier, "recover", "unfence", *admins, "--confirm")
+    run(earlier, "recover", "unfence", *admins)
+    cluster.wait_healthy()
+
+    drive(cluster, "SetToll", cents=1000)
+    seq = str(journal_records(lockstep, cluster.data(0), "--type", "cards.SetToll")[-1]["seq"])
+    cluster.stop()
+    invocation = re.search(r"\b\d+\.\d+\.\d+\b", run(earlier, "replay", "trace", seq, "--data", cluster.data(0)))[0]
+    for i in range(3):
+        run(earlier, "recover", "skip", invocation, "--data", cluster.data(i), "--confirm")
+    cluster.start(0, 1, 2)
+    cluster.wait_healthy()
+
+    total = int(re.search(r'"value": *"?(\d+)', outdate_cache(cluster, 20))[1])
+    assert total < 1000
+    fenced = (cluster.leader() + 1) % 3
+    lose_state(cluster, [fenced])
+    assert Path(cluster.data(fenced), "diverged").exists()
+
+    cluster.program = f"{work}/releases/cards-2"
+    assert run_upgrade(cluster) == "upgraded"
+    cluster.wait("the fence has lasted", lambda: {"fenced", "release"} <= cluster.nodes[fenced].try_status().keys())
+    assert "--confirm" not in run(lockstep, "recover", "unfence", *admins)
+    assert str(total + 20) in drive(cluster)
+
+    cluster.wait_healthy()
+    cluster.end()
+    cluster.start(0, 1, 2)
+    assert str(total + 40) in drive(cluster)
+    assert all("last_break" in node.status() for node in cluster.nodes)
+
+    # The old release is nondeterministic only after its last snapshot.
+    cluster.stop_and_verify(replay=False)
+    data = cluster.data((fenced + 1) % 3)
+    (skip,) = journal_records(lockstep, data, "--type", "skip")
+    replay = cards_fixed, "verify", "--replay", "--data", data, *releases
+    assert run_json(*replay, "--to", str(skip["seq"]))["verdict"] == "equal"
+    assert run_json(*replay, "--from", "end")["verdict"] == "equal"

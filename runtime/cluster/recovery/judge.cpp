@@ -72,11 +72,8 @@ std::optional<Skip> choose_proposal(const ClusterEvidence& evidence) {
     return std::tuple(!each.is_by_operator(), each.invocation, xxh3_64(each.bytes()));
   });
 
-  const auto may_have_released = [&](const Member& member) {
-    return member.report && evidence.may_have_released(member, skip.invocation.batch);
-  };
-  return skip.within(std::ranges::any_of(evidence.members, may_have_released) ? no_unseen_batch : 0,
-                     evidence.last_batch);
+  // A break must undo as few acknowledged requests as it can.
+  return skip.within(is_unseen(evidence, skip.invocation.batch) ? 0 : no_unseen_batch, evidence.last_batch);
 }
 
 /// A retry costs each crashed member another replay, so it waits for the members that may still crash or report.

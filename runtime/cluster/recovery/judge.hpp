@@ -4,16 +4,17 @@
 /// Decides what a leader appends after a crash. The first row that applies decides:
 ///
 ///     The reports show                                                             Verdict
-///     ---------------------------------------------------------------------------  -----------------
+///     ---------------------------------------------------------------------------  ---------------------
 ///     that nobody has released the batch (1), and an operator asks for the skip    skip
 ///     that nobody has released the batch, and that the crash is reproducible (2)   skip
-///     a confirmed skip, a majority, and no member that has executed the batch      skip with a break
+///     a confirmed skip, a majority, and no member that has executed the batch      skip with a break (3)
 ///     that a member asks for a retry, and no missing report can lead to a skip     retry
 ///     anything else                                                                none
 ///
 ///     (1) Each member waits and has the batch as unseen, or is absent. A member is absent if all that report, who must
 ///         be a majority, lost contact with it before they had the batch. No membership record follows the batch.
 ///     (2) A majority of several voters has crashed, or one member has crashed twice. All have `on_crash = "skip"`.
+///     (3) Such a skip covers only the invocation.
 ///
 /// All functions are pure.
 

@@ -477,8 +477,8 @@ std::unexpected<Error> Verdicts::explain_refusal(const ClusterEvidence& evidence
     return fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again");
 
   request_->needs_confirmation = true;
-  const Skip skip = options_.choice.by_operator().within(unsure.empty() ? 0 : no_unseen_batch, evidence.last_batch);
-  const std::string coverage = fmt::format("; the skip {}, up to batch {}", effect_of(skip), skip.end_batch());
+  const Skip skip = options_.choice.by_operator().within(no_unseen_batch, evidence.last_batch);
+  const std::string coverage = fmt::format("; the skip {}", effect_of(skip));
   if (silent.empty()) return needs_confirmation(id, join(unsure, " and ") + " cannot rule that out" + coverage);
   return fail(ErrorCode::incomplete,
               needs_confirmation(id, join(silent, " and ") + " did not reply" + coverage).error().message);

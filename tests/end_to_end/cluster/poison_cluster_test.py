@@ -94,7 +94,7 @@ def absent_members_agree(cluster):
     admin = cluster.admin(0)
     command = (lockstep, "recover", "skip", invocation, "--admin", admin)
     cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
-    fails(5, ["that principal's other requests of that type, up to batch"], *command)
+    fails(5, ["the skip rejects that message", "--confirm"], *command)
     skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.
@@ -287,7 +287,7 @@ def skip_after_the_leader_has_served(new_cluster):
 
     cluster.launch(0)
     unban(cluster.nodes[cluster.leader(among=(1, 2))])
-    assert poison_add(cluster, 1) == 1  # The skip covers all requests of that type.
+    assert poison_add(cluster, 1) == 201
     assert "last_break" in cluster.nodes[cluster.leader(among=(1, 2))].status()
     cluster.wait("the old leader is fenced", lambda: "fenced" in cluster.nodes[0].try_status())
     return cluster
@@ -307,7 +307,7 @@ def test_a_member_keeps_the_results_that_a_skip_omits_until_an_operator_chooses(
     assert "--confirm" not in run(lockstep, "recover", "unfence", *admins)
 
     cluster.wait_converged()
-    assert [poison_total(node) for node in cluster.nodes] == [1 if keeps_skip else crash_value + 201] * 3
+    assert [poison_total(node) for node in cluster.nodes] == [201 + (0 if keeps_skip else crash_value)] * 3
     cluster.stop_and_verify()
 
 

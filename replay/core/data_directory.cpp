@@ -20,7 +20,18 @@ namespace lockstep {
 
 Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path) {
   LOCKSTEP_TRY(require_journal(disk, path));
+  return open_releases(disk, path, LOCKSTEP_TRY(read_releases(disk, path)));
+}
+
+Result<DataDirectory> DataDirectory::open_started(Disk& disk, const std::string& path) {
+  LOCKSTEP_TRY(require_journal(disk, path));
   auto all = LOCKSTEP_TRY(read_releases(disk, path));
+  const auto newest = read_manifest(disk, path, all.back().genesis);
+  if (all.size() > 1 && !newest && newest.error().code == ErrorCode::incomplete) all.pop_back();
+  return open_releases(disk, path, std::move(all));
+}
+
+Result<DataDirectory> DataDirectory::open_releases(Disk& disk, const std::string& path, std::vector<Release> all) {
   Manifest stored = LOCKSTEP_TRY(read_manifest(disk, path, all.back().genesis));
   DataDirectory directory(disk, path, std::move(stored));
   directory.decoder_ = LOCKSTEP_TRY(attach_decoder(directory.manifest_));

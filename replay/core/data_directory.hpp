@@ -30,6 +30,8 @@ class DataDirectory {
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
   /// Opens only the newest release that `application` can run. Logs a warning if the journal has other releases.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path, const Application& application);
+  /// Like open(), but omits the newest release if that has not started yet, and so has stored no manifest.
+  [[nodiscard]] static Result<DataDirectory> open_started(Disk& disk, const std::string& path);
   /// Returns a copy that reads through `other`, for use on another thread.
   [[nodiscard]] DataDirectory on_disk(Disk& other) const;
 
@@ -89,6 +91,8 @@ class DataDirectory {
   [[nodiscard]] Result<Position> resolve_before(std::string_view text) const;
 
  private:
+  [[nodiscard]] static Result<DataDirectory> open_releases(Disk& disk, const std::string& path,
+                                                           std::vector<Release> all);
   using IsBefore = std::function<bool(const JournalPosition&)>;
 
   DataDirectory(Disk& disk, std::string path, Manifest manifest)

@@ -87,7 +87,7 @@ Result<DataDirectory> open_replayed_release(const DataDirectory& whole, const Ap
 
 Result<Unfenced> unfence_standalone(Disk& disk, const std::string& path, DirectoryLock lock,
                                     const UnfenceOptions& options, const Crash& crash) {
-  const auto whole = LOCKSTEP_TRY(DataDirectory::open(disk, path));
+  const auto whole = LOCKSTEP_TRY(DataDirectory::open_started(disk, path));
   const auto directory = LOCKSTEP_TRY(open_replayed_release(whole, *options.application));
   ReplayerOptions settings{.loads_all_actors = true};
   if (options.on_progress)

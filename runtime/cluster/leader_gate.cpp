@@ -16,7 +16,7 @@ const char* LeaderGate::find_obstacle() const {
   if (context_.has_corrupt_memory) return "its memory is corrupt";
   if (context_.is_log_only) return "it has stopped applying the log";
   if (context_.state.has_ended()) return "it is stopping or restarting";
-  if (divergence_.epochs().awaits_break()) return "it has not yet executed the break record";
+  if (divergence_.awaits_break()) return "it has not yet executed the break record";
   if (is_clock_off_) return "its clock disagrees with the majority";
   if (!clock_watch_.has_time()) return "it does not know the cluster time";
   if (status.transferring_to != 0) return "it is transferring leadership";

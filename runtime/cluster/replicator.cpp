@@ -41,8 +41,9 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       progress_(context_, losses_, options.progress),
       transfer_(context_),
       roster_(context_, stored_),
-      verdicts_(context_, roster_, losses_, bans_ != nullptr ? *bans_ : Bans::none(), options.verdicts),
-      divergence_(context_, transfer_, verdicts_, options.divergence),
+      epochs_(context_, options.verdicts.skips.all, options.divergence.election_ms),
+      verdicts_(context_, roster_, losses_, bans_ != nullptr ? *bans_ : Bans::none(), epochs_, options.verdicts),
+      divergence_(context_, transfer_, verdicts_, epochs_, options.divergence),
       corruption_(context_, transfer_, progress_, options.corruption),
       gate_(context_, transfer_, divergence_, losses_),
       snapshots_(context_, divergence_, stored_.snapshot),
@@ -249,7 +250,7 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
       verdicts_.on_report(peer, LOCKSTEP_TRY(read_crash_report(body)));
       return {};
     case PeerFrameKind::epoch:
-      divergence_.epochs().on_report(peer, LOCKSTEP_TRY(read_epoch_report(body)));
+      epochs_.on_report(peer, LOCKSTEP_TRY(read_epoch_report(body)));
       return {};
     case PeerFrameKind::progress:
       progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));

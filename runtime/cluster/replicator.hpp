@@ -89,7 +89,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
   /// Returns the last break that this member knows to have committed, or zeros. Thread-safe.
-  [[nodiscard]] HistoryBreak last_break() const { return divergence_.epochs().published_break(); }
+  [[nodiscard]] HistoryBreak last_break() const { return epochs_.published_break(); }
   /// See DivergenceMonitor::order_fence(). Thread-safe.
   void order_fence(std::uint64_t batch) { divergence_.order_fence(batch); }
 
@@ -227,6 +227,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   ProgressMonitor progress_;
   LeadershipTransfer transfer_;
   PeerRoster roster_;
+  Epochs epochs_;
   Verdicts verdicts_;
   DivergenceMonitor divergence_;
   CorruptionResponse corruption_;

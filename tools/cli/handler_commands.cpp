@@ -46,6 +46,7 @@ struct SkipOptions {
 DoubtedRequests show_break(const SkipOptions& options, const Result<DoubtedRequests>& listed,
                            const HistoryBreak& range) {
   DoubtedRequests doubted = listed.value_or(DoubtedRequests());
+  if (range.exists() && range.equal_seq < doubted.range.equal_seq) doubted.is_complete = false;
   if (range.exists()) doubted.range = range;
 
   if (listed)

@@ -14,12 +14,12 @@
 namespace lockstep::cluster {
 
 DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const Verdicts& verdicts,
-                                     Options options)
+                                     Epochs& epochs, Options options)
     : context_(context),
       transfer_(transfer),
       verdicts_(verdicts),
+      epochs_(epochs),
       options_(std::move(options)),
-      epochs_(context, verdicts.skips(), options_.election_ms),
       fence_(options_.fence),
       newest_served_(options_.last_recorded),
       matched_batch_(options_.last_served.batch) {

@@ -57,7 +57,8 @@ class DivergenceMonitor {
     std::function<std::optional<LocalDivergence>()> find_local = {};
   };
 
-  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const Verdicts& verdicts, Options options);
+  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, const Verdicts& verdicts, Epochs& epochs,
+                    Options options);
 
   void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
@@ -81,8 +82,7 @@ class DivergenceMonitor {
     if (!context_.is_log_only) return !is_fenced_;
     return leaderless_ms_ > timeouts_before_leading * options_.election_ms || is_needed_as_leader_;
   }
-  [[nodiscard]] Epochs& epochs() { return epochs_; }
-  [[nodiscard]] const Epochs& epochs() const { return epochs_; }
+  [[nodiscard]] bool awaits_break() const { return epochs_.awaits_break(); }
   /// Returns the last batch whose results this member is known to have released, or 0.
   [[nodiscard]] std::uint64_t last_served() const { return std::max(options_.last_served.batch, context_.served.last); }
   [[nodiscard]] const std::optional<Fence>& fence() const { return fence_; }
@@ -123,8 +123,8 @@ class DivergenceMonitor {
   Context& context_;
   LeadershipTransfer& transfer_;
   const Verdicts& verdicts_;
+  Epochs& epochs_;
   Options options_;
-  Epochs epochs_;
   std::optional<Fence> fence_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   Checkpoint newest_served_;  ///< The newest hashes that clients have seen, as far as this member knows.

@@ -35,11 +35,12 @@ bool has_batch_of(const Context& context, const Skip& skip) {
 }  // namespace
 
 Verdicts::Verdicts(Context& context, const PeerRoster& roster, const LossDetector& losses, const Bans& bans,
-                   Options options)
+                   const Epochs& epochs, Options options)
     : context_(context),
       roster_(roster),
       losses_(losses),
       bans_(bans),
+      epochs_(epochs),
       options_(std::move(options)),
       file_(options_.file),
       wait_(file_ != nullptr ? file_->wait() : VerdictWait()),
@@ -281,8 +282,11 @@ void Verdicts::append_verdict() {
 /// Any later batch may depend on what the skip changes. Blocking.
 HistoryBreak Verdicts::break_of(const Skip& skip) const {
   const std::uint64_t first = skip.invocation.batch;
-  const std::uint64_t earlier_end = context_.writer.hard_state().confirmed_break.last_batch;
-  const std::uint64_t last = std::max(context_.sequencer.end().index, earlier_end + 1);
+  const HistoryBreak& earlier = epochs_.last_break();
+  const std::uint64_t last = std::max(context_.sequencer.end().index, earlier.last_batch + 1);
+
+  // No member has compared its state within the range of a break.
+  if (earlier.covers(first)) return {earlier.equal_batch, earlier.equal_seq, last};
   return break_over(context_.disk, context_.directory, first, last).value_or(HistoryBreak{first - 1, 0, last});
 }
 

@@ -37,6 +37,7 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/cluster/recovery/epochs.hpp"
 #include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_record.hpp"
@@ -64,7 +65,8 @@ class Verdicts {
     std::uint64_t election_ms = 0;
   };
 
-  Verdicts(Context& context, const PeerRoster& roster, const LossDetector& losses, const Bans& bans, Options options);
+  Verdicts(Context& context, const PeerRoster& roster, const LossDetector& losses, const Bans& bans,
+           const Epochs& epochs, Options options);
 
   /// Asks to skip the invocation in which this node has crashed. The result is ready once the skip has committed, or
   /// after at most 1.7 s. judge.hpp has the conditions, with and without `is_confirmed`.
@@ -94,7 +96,6 @@ class Verdicts {
   [[nodiscard]] bool must_lead() const;
   /// Returns true if `peer` executes, but may yet crash where a member waits.
   [[nodiscard]] bool is_before_crash(consensus::NodeId peer) const;
-  [[nodiscard]] const std::vector<Skip>& skips() const { return skips_.all; }
 
  private:
   struct Request {
@@ -141,6 +142,7 @@ class Verdicts {
   const PeerRoster& roster_;
   const LossDetector& losses_;
   const Bans& bans_;
+  const Epochs& epochs_;
   Options options_;
   CrashFile* file_;
   Skips& skips_ = options_.skips;

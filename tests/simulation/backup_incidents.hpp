@@ -37,6 +37,7 @@ class BackupIncidents {
 
   /// Call once the group is quiet.
   void check() {
+    ToldResults told = linked_.results[group_].told;  // A timer may add results after the end of the backup.
     const std::uint64_t last_index = members_.oracle().committed_index();
     const auto has_ended = [&] { return is_over_ || (linked_.below(100) == 0 && restorable_batch() >= last_index); };
     if (!linked_.run_until(has_ended, 10s)) violate(invariant::backup_completes, listing().ranges_text());
@@ -50,7 +51,8 @@ class BackupIncidents {
       return violate(invariant::backup_restores, extracted.error().message);
 
     Totals ignored;
-    linked_.check_histories(group_, linked_.add_totals(node_disk_from(data), ignored));
+    told.check_histories(linked_.add_totals(node_disk_from(data), ignored));
+    if (!told.violation().empty()) violate(invariant::results_are_final, told.violation());
     ++totals_["replayed_backups"];
   }
 

@@ -513,6 +513,7 @@ void finish_incidents(LinkedGroups& linked, std::span<Site> sites) {
 std::string run_seed(std::uint64_t seed, const Features& has, Coverage& coverage) {
   constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
   Totals& totals = coverage.totals;
+  const std::int64_t earlier_skips = totals["confirmed_skips"];
   tally_coverage.clear();
 
   LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup_of(has, seed));
@@ -542,7 +543,8 @@ std::string run_seed(std::uint64_t seed, const Features& has, Coverage& coverage
 
   const std::int64_t early_saves = totals["early_saves"];
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
-  if (!has[compaction] && !has[nondeterminism] && !has[upgrades]) CHECK(totals["early_saves"] == early_saves);
+  if (!has[compaction] && !has[nondeterminism] && !has[upgrades] && totals["confirmed_skips"] == earlier_skips)
+    CHECK(totals["early_saves"] == early_saves);
   for (Site& site : sites)
     if (linked.violation().empty()) site.check();
   if (greedy && linked.violation().empty()) greedy->check(!has[clock_faults]);

@@ -74,9 +74,20 @@ class CrashIncidents {
     if (confirmed_request_ == 0) return;
 
     // Any member may lead next, so each must have the skips that give the clients' results.
+    // A timer may still add results, so the journals are compared with what clients were told before they caught up.
+    ToldResults told = linked_.results[group_].told;
+    const std::uint64_t last_index = members_.oracle().committed_index();
+    const auto has_stored_commit = [&](std::uint32_t member) {
+      return members_.status(member).value_or(consensus::Status()).applied_index >= last_index;
+    };
+
     Totals ignored;
-    for (std::uint32_t i = 0; i != members_.size(); ++i)
-      if (members_.is_up(i)) linked_.check_histories(group_, linked_.add_totals(members_.at(i).disk().copy(), ignored));
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if (!members_.is_up(i)) continue;
+      linked_.run_until([&] { return has_stored_commit(i); });
+      told.check_histories(linked_.add_totals(members_.at(i).disk().copy(), ignored));
+    }
+    if (!told.violation().empty()) members_.oracle().report_violation(invariant::results_are_final, told.violation());
   }
 
  private:
@@ -93,6 +104,8 @@ class CrashIncidents {
   using Hosts = std::uint32_t;  // Bit N stands for member N.
 
   static constexpr Hosts every_host = ~Hosts{0};
+  static constexpr int max_partial_fixes = 5;
+  static constexpr int max_crashes_amid_divergence = 30;
 
   /// Chooses one member, or all but the leader.
   Hosts choose_hosts() {
@@ -102,6 +115,7 @@ class CrashIncidents {
 
   void crash() {
     if (!std::exchange(has_crashed_, true)) working_at_ = linked_.now();
+    crashes_amid_divergence_ = divergences_.is_active() ? crashes_amid_divergence_ + 1 : 0;
     ++totals_["handler_crashes"];
     // The crash handler lets the journal store what the node has acknowledged.
     if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
@@ -116,7 +130,12 @@ class CrashIncidents {
       all_execute = all_execute && (members_.is_retired(i) || (members_.is_up(i) && !members_.waits(i)));
     }
 
-    if (halted.empty()) {
+    // Each crash costs a replay. If that differs, the member is fenced instead of halted, and no skip is possible.
+    if (crashes_amid_divergence_ > max_crashes_amid_divergence) {
+      crashes_amid_divergence_ = 0;
+      fixes_ = max_partial_fixes;
+      deploy_fix(halted);
+    } else if (halted.empty()) {
       working_at_ = linked_.now();
       has_crashed_ = !all_execute || !members_.leader();
     } else if (linked_.now() - working_at_ > 1s) {
@@ -153,7 +172,8 @@ class CrashIncidents {
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
       const cluster::Replicator* const replicator = members_.is_up(i) ? members_.at(i).node().replicator() : nullptr;
       const HistoryBreak known = replicator != nullptr ? replicator->last_break() : HistoryBreak();
-      if (known.last_batch <= epoch_ || !confirmed_batches_.contains(known.equal_batch + 1)) continue;
+      const auto is_covered = [&](std::uint64_t batch) { return known.covers(batch); };
+      if (known.last_batch <= epoch_ || std::ranges::none_of(confirmed_batches_, is_covered)) continue;
 
       Disk& disk = members_.at(i).disk();
       const auto breaks = read_skip_breaks(disk, "/node");
@@ -177,10 +197,10 @@ class CrashIncidents {
     }
   }
 
-  /// A halt lasts if a member cannot prove that it has released nothing. The fix covers only the crashes so far.
+  /// A halt lasts if a member cannot prove that it has released nothing. The first fixes cover only the crashes so far.
   void deploy_fix(const std::vector<std::uint32_t>& halted) {
     members_.trace("the operator deploys a fix");
-    fixed_until_ = crashed_at_;
+    fixed_until_ = ++fixes_ > max_partial_fixes ? crashed_at_ + 24h : crashed_at_;
     fragile_hosts_.clear();
     working_at_ = linked_.now();
 
@@ -206,6 +226,8 @@ class CrashIncidents {
   Time crashed_at_;
   Time fixed_until_;
   client::Instant working_at_;
+  int fixes_ = 0;
+  int crashes_amid_divergence_ = 0;
   bool has_crashed_ = false;
   bool has_commanded_ = false;
 };

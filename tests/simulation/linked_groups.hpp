@@ -431,7 +431,7 @@ struct Setup {
 /// What the clients of one group have seen.
 struct Results {
   ToldResults told;
-  bool has_gone_back = false;       ///< A live query has, which only a reported loss may cause.
+  bool has_gone_back = false;       ///< A live query has, which only a reported loss or a skip may cause.
   std::set<std::uint64_t> limited;  ///< The Transfer::to of the requests that were rejected for their rate.
 };
 
@@ -827,7 +827,7 @@ class LinkedGroups {
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
       if (totals["wrong_upgrades"] != 0) oracle.report_violation(invariant::upgraded_runs_once, text_of(totals));
       if (totals["wrong_tallies"] != 0) oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
-      if (results[group].has_gone_back && !may_have_undone(group))
+      if (results[group].has_gone_back && !may_have_undone(group) && !results[group].told.has_skipped_range())
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
     }
     const bool is_valid = totals["cents"] == 0 && totals["open_calls"] == 0 &&

@@ -100,6 +100,8 @@ class ToldResults {
         if (!is_in_skipped_range(step_of(digest))) check_step(step_of(digest), is_exact, histories, kind);
   }
 
+  [[nodiscard]] bool has_skipped_range() const { return !skipped_ranges_.empty(); }
+
   /// Returns true if a reply that no break has named continues from `digest`.
   [[nodiscard]] bool continues_from(std::uint64_t digest) const {
     const auto follows = [&](const auto& each) { return each.second.is_exact && each.second.step.previous == digest; };

@@ -4,9 +4,11 @@
 #include <doctest/doctest.h>
 
 #include "journal/testing/memory_disk.hpp"
+#include "journal/write/append_record.hpp"
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
 #include "server/startup/release_switch.hpp"
+#include "server/startup/unfence.hpp"
 
 namespace lockstep::offline_upgrade_test {
 
@@ -137,6 +139,22 @@ TEST_CASE_FIXTURE(StoppedNode, "an upgrade rejects a corrupt shutdown state") {
   disk.flip_bit(last_snapshot, 8 * (disk_block_bytes + 100));
   CHECK(upgrade_offline(disk, config, swapped, {}).error().code == ErrorCode::corrupt);
   CHECK(balance(disk, original) == 300);
+}
+
+TEST_CASE_FIXTURE(StoppedNode, "`recover unfence` can replay a node whose new release has stored no manifest yet") {
+  // In a live upgrade, the old release appends the record, with its own manifest.
+  const Activation activation = upgrade_offline(disk, config, swapped, {.dry_run = true}).value().activation;
+  Recovered journal = recover(disk, {.directory = "data"}).value();
+  HardState state = journal.hard_state.value();
+  state.activation_index = activation.position.index;
+  REQUIRE(journal.hard_state.store(state));
+  REQUIRE(append_record(disk, std::move(journal), {.kind = RecordKind::activate}, encode(activation), 0,
+                        original.schema(), small_segment_for(original.schema()), 1));
+  REQUIRE_FALSE(DataDirectory::open(disk, "data"));
+
+  const auto unfenced = cluster::unfence(disk, "data", {.application = &original});
+  REQUIRE_FALSE(unfenced);
+  CHECK_MESSAGE(unfenced.error().message.contains("nothing to unfence"), unfenced.error().message);
 }
 
 TEST_CASE_FIXTURE(StoppedNode, "raising a limit also raises the limits that were derived from it") {

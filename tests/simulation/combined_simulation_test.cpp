@@ -657,6 +657,14 @@ TEST_CASE("after a confirmed skip, only the results in its break change, and eac
   if (first == 201) CHECK(coverage.totals["skips_with_breaks"] > 0);
 }
 
+TEST_CASE("the break of a skip includes an earlier break that covers its batch") {
+  require_scenario(222, [](std::uint64_t seed) {
+    Coverage coverage;
+    CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(confirmed_skips), coverage) == "");
+    return coverage.totals["skips_within_breaks"] != 0;
+  });
+}
+
 #ifdef SYMBOL_judge  // The program has node_bugs.cpp.
 void require_detection(NodeBug bug, const Features& has, std::string_view violated, std::uint64_t known_seed) {
   require_scenario(known_seed, [&](std::uint64_t seed) {

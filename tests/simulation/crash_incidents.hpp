@@ -182,6 +182,7 @@ class CrashIncidents {
 
       members_.trace("a skip has the break that {}", known.text());
       ++totals_["skips_with_breaks"];
+      if (!confirmed_batches_.contains(known.equal_batch + 1)) ++totals_["skips_within_breaks"];
       epoch_ = known.last_batch;
       linked_.results[group_].told.confirm_skip(known.equal_seq, after->equal_seq);
       divergences_.note_confirmed_skip(known.equal_batch + 1);

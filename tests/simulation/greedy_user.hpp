@@ -43,8 +43,9 @@ class ModestUser {
     follow_watches();
     const bool moves = has_faults && linked_.below(1500) == 0;
     if (moves) client_.reset_connection();
-    // A live query that has no result yet would still count towards the share after its connection has closed.
-    if ((moves && has_all_results()) || (!watching_.is_open() && linked_.below(100) == 0)) watch();
+    // A live query still counts after its connection has closed, until it has a result and its interval has ended.
+    const bool has_rested = has_all_results() && linked_.now() > watched_at_ + 100ms;
+    if ((moves && has_rested) || (!watching_.is_open() && linked_.below(100) == 0)) watch();
   }
 
   [[nodiscard]] bool has_all_results() const { return served_.size() == watches_per_connection; }
@@ -91,6 +92,7 @@ class ModestUser {
     const auto leader = members_.leader();
     if (!leader) return;
     served_.clear();
+    watched_at_ = linked_.now();
     is_admitted_ = false;
     watching_.open(*leader, linked_.below(6));
     watching_.send(hello_with(token_, wire::capability_rate_limits) + watch_frames());
@@ -117,6 +119,7 @@ class ModestUser {
   std::string token_;
   GroupClient client_;
   RawConnection watching_;
+  client::Instant watched_at_;
   bool is_admitted_ = false;
   std::set<std::uint64_t> served_;  // The live queries that have a result.
 };

@@ -351,8 +351,10 @@ def test_a_rolling_restart_keeps_the_state(incident):
 def test_all_members_have_lost_the_state(incident, reads_clock):
     cluster = incident.cluster
     told = incident.drive(reads_clock, fences=range(3) if reads_clock else ())
-    if reads_clock:  # The leader saves its state when it is fenced, and its disk then loses that file.
-        os.remove(max(glob.glob(f"{cluster.data(incident.first_leader)}/snap-*")))
+    if reads_clock:  # The leader saves its state when it is fenced, and its disk then loses those files.
+        data = cluster.data(incident.first_leader)
+        for path in max(glob.glob(f"{data}/snap-*")), *glob.glob(f"{data}/objects-*"):
+            os.remove(path)
     incident.crash(0, 1, 2)
     preview, confirmed = incident.steps("The state that clients saw is lost")
     assert "the other members have fetched its state" in confirm(preview, confirmed, cluster.data(0))

@@ -14,7 +14,7 @@ from backups import BackupRun
 from cluster import write_config
 from node import Node, Process, Redis, free_ports, run, wait_until
 from programs import ledgers
-from support import fails, load, node_settings, serve, with_resp
+from support import fails, load, node_settings, serve, serve_fails, with_resp
 
 first, second, third = ledgers
 fatal_amount = -666  # Release 1 throws on this deposit, or crashes if LEDGER_CRASHES is set.
@@ -119,8 +119,11 @@ def test_a_shadow_applies_the_skips_of_a_node_that_has_crashed():
         node.finish(-signal.SIGSEGV)
     shadow.wait_metric("comparing", 0)
     (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", node.log_text())
-    run(first, "recover", "skip", invocation, "--data", "data", "--confirm")
+    # After a second crash, the skip is no break. The snapshot after a break would race with the shadow.
+    serve_fails(-signal.SIGSEGV, ["crashed the program"], first, "data")
+    run(first, "recover", "skip", invocation, "--data", "data")
     with serve(first, "data", *with_resp, admin=address) as node:
+        run(first, "recover", "unban", invocation, "--admin", address)
         assert deposit(node, 1) == 2
         shadow.wait_log("has skipped invocation " + invocation)
         (summary,) = shadow.events(0)

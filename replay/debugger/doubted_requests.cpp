@@ -46,7 +46,8 @@ std::string DoubtedRequests::text() const {
     if (!request.now.empty()) lines += fmt::format("  now   {}\n", request.now);
   }
   if (changed > max_shown) lines += fmt::format("and {} more; --json lists them\n", changed - max_shown);
-  if (changed != first.size()) lines += fmt::format("the other {} have unchanged replies\n", first.size() - changed);
+  if (changed != first.size())
+    lines += fmt::format("the reply is unchanged for {}\n", pluralize(first.size() - changed, "other request"));
   std::vector<std::string> names(actors.begin(), actors.end());
   names.resize(std::min(names.size(), max_shown));
   if (actors.size() > max_shown) names.push_back(fmt::format("and {} more", actors.size() - max_shown));

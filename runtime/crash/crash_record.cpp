@@ -104,6 +104,7 @@ Result<void> CrashFile::order_skip(Disk& disk, const std::string& directory, con
     wait.is_waiting = 1;
     wait.ordered_skip = skip.invocation;
     wait.ordered_chain = skip.chain;
+    wait.ordered_end = last_batch;
   });
 }
 

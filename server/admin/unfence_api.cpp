@@ -24,7 +24,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(MemberReport, node, incarnation, cluster, dat
                                    is_fetching, equal_batch, equal_seq, served_batch, served_seq, served_effects,
                                    hashed_batch, hashed_seq, effects, has_unhashed_term, has_later_requests, root,
                                    resumed_batch, can_send_snapshot, lacks_objects, epoch, is_rejoining, keeps_state,
-                                   compared_batch)
+                                   compared_batch, snapshot_batch, earlier_break)
 
 // The member's side.
 
@@ -75,6 +75,20 @@ Result<bool> find_unhashed_term(const NodeView& node, const cluster::Fence& fenc
   return false;
 }
 
+/// Returns the first committed break that covers `batch`, or zeros.
+Result<HistoryBreak> find_break_over(const NodeView& node, std::uint64_t batch) {
+  const std::uint64_t end = std::min(node.log.replicator().status().commit_index, batch + max_scanned_batches);
+  auto reader = LOCKSTEP_TRY(JournalReader::open(node.env.reactor().blocking_disk(), node.env.config.data, batch));
+  for (std::uint64_t index = batch; index <= end; ++index) {
+    const auto next = LOCKSTEP_TRY(reader.next());
+    if (!next) break;
+
+    for (RecordCursor records(next->payload); const auto record = records.next();)
+      if (const auto found = break_in(*record); found && found->covers(batch)) return *found;
+  }
+  return HistoryBreak();
+}
+
 MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   StateMachine& state = node.state;
   const HistoryBreak known_break = node.log.replicator().last_break();
@@ -101,6 +115,8 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
     report.effects = hashes.effects.hex();
   }
   if (batch != 0 && state.is_log_only()) report.has_later_requests = find_later_requests(node, batch).value_or(true);
+  if (batch != 0 && batch <= known_break.equal_batch)
+    report.earlier_break = find_break_over(node, batch).value_or(HistoryBreak());
   if (!state.fence()) return report;
 
   // The replicator changes the stored fence.
@@ -117,6 +133,7 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   const cluster::Rejoin rejoin = cluster::rejoin_after(known_break, *fence, stored, state.last_served().batch);
   report.is_rejoining = rejoin == cluster::Rejoin::fetches;
   report.keeps_state = rejoin == cluster::Rejoin::keeps_state && fence->next == cluster::Fence::Next::wait;
+  report.snapshot_batch = stored.snapshot_index;
   report.can_send_snapshot = stored.activation_index <= stored.snapshot_index && stored.snapshot_index < fence->batch;
 
   report.equal_batch = fence->equal_batch;
@@ -135,9 +152,22 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   return report;
 }
 
+/// Opens the node's journal. If a peer's snapshot has replaced the part after `batch`, opens the bundle that has it.
+Result<DataDirectory> open_journal_after(const NodeView& node, std::uint64_t batch) {
+  Disk& disk = node.env.reactor().blocking_disk();
+  auto own = LOCKSTEP_TRY(DataDirectory::open(disk, node.env.config.data));
+  if (own.first().batch <= batch || !node.state.fence()) return own;
+
+  if (const std::optional<std::string> path = newest_bundle(own.path())) {
+    auto bundle = DataDirectory::open(disk, *path);
+    if (bundle && bundle->first().batch <= batch && batch < bundle->last().batch) return bundle;
+  }
+  return own;
+}
+
 Result<DoubtedRequests> own_replies(const NodeView& node, const HistoryBreak& range) {
   const std::string& data = node.env.config.data;
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(node.env.reactor().blocking_disk(), data));
+  const auto directory = LOCKSTEP_TRY(open_journal_after(node, range.equal_batch));
   const auto evidence = read_bundle_evidence(data, range.equal_batch + 1).value_or(std::nullopt);
   return list_doubted(directory, range, evidence ? recorded_replies(*evidence, range) : RepliesBySeq());
 }
@@ -287,15 +317,15 @@ DisputeVerdict Unfencer::judge(const Dispute& dispute, const std::function<Resul
 DoubtedRequests Unfencer::disputed(const UnfencePlan& plan, const MemberReport& rival) const {
   UnfencePlan other = plan;
   other.source = rival;
+  other.has_unknown_replies |= plan.source.serves;  // A member saves its replies only when it is fenced.
   other.needed_break = {rival.equal_batch, rival.equal_seq, std::max(plan.source.last_batch, rival.last_batch)};
   return doubted(other);
 }
 
 Result<DoubtedRequests> Unfencer::omitted(const UnfencePlan& plan, const MemberReport& member) const {
-  const HistoryBreak& last_break = plan.source.last_break;
   const UnfenceParameters range =
-      parameters_of({std::max(member.equal_batch, last_break.equal_batch),
-                     std::max(member.equal_seq, last_break.equal_seq), member.served_batch});
+      parameters_of({std::max(member.equal_batch, member.omitted_by.equal_batch),
+                     std::max(member.equal_seq, member.omitted_by.equal_seq), member.served_batch});
   DoubtedRequests released = LOCKSTEP_TRY(ask<DoubtedRequests>(member.address, "requests", range));
 
   std::map<std::uint64_t, std::string> kept;

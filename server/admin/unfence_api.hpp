@@ -56,7 +56,7 @@ class Unfencer {
   [[nodiscard]] DisputeVerdict judge(const Dispute& dispute, const std::function<Result<void>()>& wait) const;
   /// Lists the replies that would change if a fenced member took the place of the plan's source.
   [[nodiscard]] DoubtedRequests disputed(const UnfencePlan& plan, const MemberReport& rival) const;
-  /// Lists the results that a member with MemberReport::keeps_state has released, and the last break omits.
+  /// Lists the results that a member has released, and MemberReport::omitted_by omits.
   [[nodiscard]] Result<DoubtedRequests> omitted(const UnfencePlan& plan, const MemberReport& member) const;
   /// Lists the requests from `batch` to the end of a member's log.
   [[nodiscard]] Result<DoubtedRequests> requests_from(std::size_t address, std::uint64_t batch) const;

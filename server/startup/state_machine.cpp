@@ -577,16 +577,21 @@ Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(co
 /// Handles a replay that differs from the hash log. Moves the plan to a later snapshot, or else fences the member.
 Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& difference) {
   if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
-    log(LogLevel::error, "node",
-        "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
-        "that the node had. A crash could change later results, so find the cause with `{3} verify --matrix "
-        "--data "
-        "{0}`, "
-        "and upgrade to its fix",
-        config_.data, difference.message, saved->snapshot->path(), program_invocation_name);
+    // An operator may have chosen a state that precedes a confirmed skip.
+    const auto explains = [&](const Skip& skip) { return fence_ && skip.history_break.covers(fence_->batch); };
+    if (std::ranges::any_of(skips_.all, explains)) {
+      log(LogLevel::info, "node", "{}: a skip changes the replay, so the node starts from {}", config_.data,
+          saved->snapshot->path());
+    } else {
+      uses_later_snapshot_ = true;
+      log(LogLevel::error, "node",
+          "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
+          "that the node had. A crash could change later results, so find the cause with `{3} verify --matrix "
+          "--data {0}`, and upgrade to its fix",
+          config_.data, difference.message, saved->snapshot->path(), program_invocation_name);
+    }
 
     fence_.reset();
-    uses_later_snapshot_ = true;
     plan.start.snapshot.emplace(std::move(*saved->snapshot));
     plan.start.position = saved->position;
     plan.needs_snapshot = true;

@@ -45,7 +45,7 @@ class BackupIncidents {
     backup_.kill(0);
 
     // A replay from an earlier snapshot would run the nondeterministic request again.
-    if (linked_.has_nondeterminism[group_] || linked_.may_have_undone(group_)) return;
+    if (linked_.has_unreplayable_range[group_] || linked_.may_have_undone(group_)) return;
     const std::string data = scratch_ + "/data";
     if (const auto extracted = listing().extract({}, data); !extracted)
       return violate(invariant::backup_restores, extracted.error().message);

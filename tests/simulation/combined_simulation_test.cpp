@@ -665,6 +665,14 @@ TEST_CASE("the break of a skip includes an earlier break that covers its batch")
   });
 }
 
+TEST_CASE("a member whose snapshot has the results that a skip changes does not execute from it") {
+  require_scenario(1751, [](std::uint64_t seed) {
+    Coverage coverage;
+    CHECK(run_seed(seed, features_of(seed).set(snapshots).set(confirmed_skips), coverage) == "");
+    return coverage.totals["snapshots_within_skips"] != 0;
+  });
+}
+
 #ifdef SYMBOL_judge  // The program has node_bugs.cpp.
 void require_detection(NodeBug bug, const Features& has, std::string_view violated, std::uint64_t known_seed) {
   require_scenario(known_seed, [&](std::uint64_t seed) {

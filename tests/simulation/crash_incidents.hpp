@@ -46,6 +46,7 @@ class CrashIncidents {
       if (done->result) linked_.results[group_].told.note_reply(done->result->as<regions::Credited>()->balance());
 
     if (!confirmed_batches_.empty()) watch_breaks();
+    check_old_snapshots();
     if (has_crashed_ && linked_.below(200) == 0) operate();
   }
 
@@ -102,6 +103,11 @@ class CrashIncidents {
   using Crash = SimulatedMembers::Crash;
   using Time = decltype(std::declval<Context>().now());
   using Hosts = std::uint32_t;  // Bit N stands for member N.
+
+  struct OldSnapshot {
+    std::uint64_t batch = 0;
+    HistoryBreak covering;
+  };
 
   static constexpr Hosts every_host = ~Hosts{0};
   static constexpr int max_partial_fixes = 5;
@@ -183,10 +189,43 @@ class CrashIncidents {
       members_.trace("a skip has the break that {}", known.text());
       ++totals_["skips_with_breaks"];
       if (!confirmed_batches_.contains(known.equal_batch + 1)) ++totals_["skips_within_breaks"];
+      note_old_snapshots(known);
       epoch_ = known.last_batch;
       linked_.results[group_].told.confirm_skip(known.equal_seq, after->equal_seq);
       divergences_.note_confirmed_skip(known.equal_batch + 1);
     }
+  }
+
+  /// No member has replayed with the skip yet, so a snapshot from the skipped batch on has the old results.
+  void note_old_snapshots(const HistoryBreak& known) {
+    const std::uint64_t skipped_batch = *confirmed_batches_.upper_bound(known.equal_batch);
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      const std::uint64_t snapshot = members_.is_up(i) ? start_snapshot_of(i) : 0;
+      if (snapshot >= skipped_batch && known.covers(snapshot) && *confirmed_batches_.rbegin() == skipped_batch)
+        old_snapshots_[i] = {snapshot, known};
+    }
+  }
+
+  /// Such a member must be fenced by the time that it has stored the skip.
+  void check_old_snapshots() {
+    std::erase_if(old_snapshots_, [this](const auto& entry) {
+      const auto& [member, old] = entry;
+      if (!members_.is_up(member) || members_.may_fail(member) || start_snapshot_of(member) != old.batch) return true;
+
+      Disk& disk = members_.at(member).disk();
+      const auto breaks = read_skip_breaks(disk, "/node");
+      const auto state = cluster::read_member_state(disk, "/node");
+      if (!breaks || !state || std::ranges::count(*breaks, old.covering) == 0) return false;
+
+      ++totals_["snapshots_within_skips"];
+      if (!state->fence)
+        members_.oracle().report_violation(invariant::results_are_final, "a snapshot of an earlier epoch is in use");
+      return true;
+    });
+  }
+
+  std::uint64_t start_snapshot_of(std::uint32_t member) {
+    return load_hard_state(members_.at(member).disk(), "/node").value_or(HardState()).snapshot_index;
   }
 
   /// No skip is possible while a member runs that has executed the request.
@@ -223,7 +262,8 @@ class CrashIncidents {
   std::uint64_t crashed_request_ = 0;
   std::uint64_t confirmed_request_ = 0;
   std::set<std::uint64_t> confirmed_batches_;
-  std::uint64_t epoch_ = 0;  // That of the last such skip.
+  std::uint64_t epoch_ = 0;                             // That of the last such skip.
+  std::map<std::uint32_t, OldSnapshot> old_snapshots_;  // By member.
   Time crashed_at_;
   Time fixed_until_;
   client::Instant working_at_;

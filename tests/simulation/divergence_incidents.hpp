@@ -141,7 +141,7 @@ class DivergenceIncidents {
     phase_ = Phase::hashing;
     restarts_left_ = 4;
     told_.set_waiting(true);
-    linked_.has_nondeterminism[group_] = true;
+    linked_.has_unreplayable_range[group_] = true;
   }
 
   void await_hashes() {
@@ -256,6 +256,7 @@ class DivergenceIncidents {
   void confirm(const HistoryBreak& named) {
     members_.trace("the operator confirms that {}", named.text());
     ++totals_["breaks"];
+    linked_.has_unreplayable_range[group_] = true;
     told_.confirm_break(named.equal_seq);
   }
 

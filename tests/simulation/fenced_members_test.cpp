@@ -252,6 +252,37 @@ TEST_CASE("a majority does not overrule the replies of a leader, unless an opera
   }
 }
 
+TEST_CASE("the results that a break has given up need no other one, even if their member has missed the next break") {
+  BiasedCluster cluster(2);
+  cluster.members.before_starts([](NodeConfig& config) { config.journal_kept_bytes = 1U << 30U; });
+  REQUIRE(cluster.serves(100));
+  const Roles roles(cluster);
+  const std::uint32_t others[] = {roles.follower, (roles.leader + 2) % 3};
+  BiasedBranch::changes_replies = true;
+  cluster.bias[roles.leader] = 1;
+  REQUIRE(cluster.wait([&] { return cluster.are_all_fenced(); }));
+
+  const UnfencePlan first = cluster.plan(roles.follower + 1);
+  cluster.bias[roles.leader] = 0;
+  cluster.test_clients.kill(roles.leader, SimulatedMembers::Crash::process_crash);
+  cluster.start(first);
+  for (const std::uint32_t member : others) cluster.await_rejoining(member);
+  REQUIRE(cluster.serves(600));
+
+  std::ranges::fill(cluster.bias, 1);
+  for (const std::uint32_t member : others) cluster.restart(member);
+  const UnfencePlan second = cluster.plan();
+  REQUIRE(second.needed_break.equal_batch > first.needed_break.last_batch);
+  cluster.start(second);
+  for (const std::uint32_t member : others) cluster.await_rejoining(member);
+
+  cluster.members.start(roles.leader);
+  REQUIRE(cluster.serves(300));
+  CHECK(cluster.plan().fenced.at(0).omitted_by == first.needed_break);
+  cluster.unfence_next();
+  cluster.check_convergence_and_hashes();
+}
+
 TEST_CASE("a member gives up its results only once a majority has committed the break") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(200));

@@ -647,8 +647,8 @@ class LinkedGroups {
     const Application& current = is_upgraded ? *next_release : application();
     const auto directory =
         must(is_upgraded ? DataDirectory::open(disk, "/node", current) : DataDirectory::open(disk, "/node"));
-    // Only the newest snapshot is sure to follow a nondeterministic request.
-    const std::uint64_t first = has_nondeterminism[0] || has_nondeterminism[1] ? directory.last().batch : 0;
+    // Only the newest snapshot is sure to follow such a range.
+    const std::uint64_t first = has_unreplayable_range[0] || has_unreplayable_range[1] ? directory.last().batch : 0;
     const auto replayer =
         must(Replayer::open(directory, current, first, {.stop_at_mismatch = true, .loads_all_actors = true}));
     if (const auto replayed = replayer->run_through(UINT64_MAX); !replayed) {
@@ -726,7 +726,8 @@ class LinkedGroups {
   std::uint64_t replies[2] = {};
   std::int64_t forwarded_replies = 0;
   Results results[2];
-  bool has_nondeterminism[2] = {};
+  /// Set after a nondeterministic request, and once an operator has chosen a state that a replay may not give.
+  bool has_unreplayable_range[2] = {};
   bool may_have_lost[2] = {};  ///< The group has reported a possible loss of acknowledged writes, or was restored.
   const Application* next_release = nullptr;  ///< Set once a group has been upgraded to it.
   bool checks_totals = true;

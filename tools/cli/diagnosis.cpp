@@ -274,6 +274,15 @@ class ClusterDiagnosis {
           "it halts again: " +
               next_command("recover unfence", status.data)},
          risk_of(Condition::halted)});
+
+    // A skip is rejected while a member runs that has executed the invocation.
+    const std::uint64_t batch = InvocationId::parse(halt.invocation).value_or(InvocationId()).batch;
+    const auto has_executed = [&](const ClusterRow& row) { return row.is_ready() && row.applied_batch >= batch; };
+    if (batch == 0 || std::ranges::none_of(cluster_.rows, has_executed)) return;
+
+    std::vector<std::string>& remedies = faults_.back().remedies;
+    remedies.erase(remedies.begin());
+    remedies.front().erase(0, std::string_view("or ").size());
   }
 
   /// The new member comes first, and votes only once it has caught up. So no step leaves fewer members to spare.

@@ -95,7 +95,9 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
     LOCKSTEP_TRY(cluster::enter_pending_epochs(disk, options.data));
   }
 
-  const char* const when = is_member ? "a majority of the members runs" : "the node starts";
+  const char* const when =
+      is_member ? "a majority of the members runs, unless one of them has executed it or has later requests"
+                : "the node starts";
   details.update({{"effect", effect_of(skip)}, {"warning", remaining_risk_of(skip)}});
   print_skip(options, fmt::format("{}: invocation {} will be skipped when {}", options.data, id.text(), when), details);
   return {};

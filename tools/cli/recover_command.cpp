@@ -37,7 +37,7 @@ struct RecoverReport {
   bool is_settled = true;              ///< The cluster serves, or nothing is known against the directory.
   bool has_alert = false;              ///< A member has a condition that raises an alert.
   std::optional<StartPlan> plan = {};  ///< Of a directory.
-  std::map<std::uint64_t, DoubtedRequests> omitted = {};  ///< By member: its results that the last break omits.
+  std::map<std::uint64_t, DoubtedRequests> omitted = {};  ///< By member: its results that a break omits.
 };
 
 void add_omitted_results(const Unfencer& members, const std::vector<std::string>& admins, RecoverReport& found) {
@@ -45,16 +45,19 @@ void add_omitted_results(const Unfencer& members, const std::vector<std::string>
   if (!plan) return found.notes.push_back("cannot list the results of the fenced members: " + plan.error().message);
 
   for (const MemberReport& member : plan->fenced) {
-    if (!member.keeps_state) continue;
+    if (!member.omitted_by.exists()) continue;
 
     const std::string unfence = unfence_command(admins);
-    found.faults.push_back(
-        {"omitted_results",
-         fmt::format("node {} has answered clients with results that the last break omits, and keeps that state",
-                     member.node),
-         {"settle with those clients; then, to keep the cluster's state, run: " + unfence,
-          fmt::format("or, to keep the state of node {0}, run: {1} --source {0} --confirm", member.node, unfence)},
-         "the listed results, or with that state, all results since the break"});
+    Fault fault{"omitted_results",
+                fmt::format("node {} has answered clients with results that a break omits", member.node),
+                {"settle with those clients; then, to keep the cluster's state, run: " + unfence},
+                "the listed results"};
+    if (member.keeps_state) {
+      fault.remedies.push_back(
+          fmt::format("or, to keep the state of node {0}, run: {1} --source {0} --confirm", member.node, unfence));
+      fault.risk += ", or with that state, all results since the break";
+    }
+    found.faults.push_back(std::move(fault));
 
     if (const auto omitted = members.omitted(*plan, member))
       found.omitted.emplace(member.node, *omitted);

@@ -333,6 +333,7 @@ class UnfenceCommand {
     for (const MemberReport& member : last.fenced)
       say("node {} stays fenced, because it {}", member.node,
           member.keeps_state ? "has the state of the results that the break omits" : member.reason);
+    if (!last.missing_voters.empty()) say("warning: {}", missing_text(last));
     if (last.fenced.empty())
       say("done: the other members have fetched its state; they diverge again unless you fix the cause");
     else
@@ -352,7 +353,7 @@ class UnfenceCommand {
     if (!omitted) return say("warning: node {} cannot list its results: {}", member.node, omitted.error().message);
 
     result_["omitted"].push_back({{"node", member.node}, {"results", *omitted}});
-    say("node {} gives up its results, which the last break omits; {}a folder diverged-* keeps its old state",
+    say("node {} gives up its results, which a break omits; {}its folders diverged-* and bundle-* keep its old state",
         member.node, omitted->text());
   }
 
@@ -366,7 +367,7 @@ class UnfenceCommand {
 
     // One member at a time, because each restarts twice and may be needed for the quorum.
     for (const MemberReport& member : plan.fenced) {
-      if (member.keeps_state) show_omitted(members, plan, member);
+      if (member.omitted_by.exists()) show_omitted(members, plan, member);
       say("node {} is fetching a new snapshot from the leader", member.node);
       bool is_back = false;
       const auto has_ended = [&](UnfencePlan now) {

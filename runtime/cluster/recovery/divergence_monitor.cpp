@@ -85,10 +85,16 @@ void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, PeerFrameKind kind
   if (const auto own = options_.find_own(checkpoint.batch)) compare_served(*own);
 }
 
-void DivergenceMonitor::on_skip_break(const HistoryBreak& committed) {
+void DivergenceMonitor::on_skip_break(const Skip& skip) {
+  const HistoryBreak& committed = skip.history_break;
   epochs_.enter(committed);
+  if (context_.is_standalone || fence_) return;
+
   const bool has_executed = !context_.is_log_only && context_.pool.executed_by_all() > committed.equal_batch;
-  if (context_.is_standalone || fence_ || !has_executed || last_served() <= committed.equal_batch) return;
+  const bool has_released = has_executed && last_served() > committed.equal_batch;
+  const std::uint64_t snapshot = context_.writer.hard_state().snapshot_index;
+  const bool starts_after_skip = snapshot >= skip.invocation.batch && committed.covers(snapshot);
+  if (!has_released && !starts_after_skip) return;
 
   const std::uint64_t batch = committed.equal_batch + 1;
   begin_fence({.batch = batch, .cause = Fence::Cause::choice, .equal_batch = committed.equal_batch}, 0);

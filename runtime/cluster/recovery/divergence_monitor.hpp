@@ -91,9 +91,9 @@ class DivergenceMonitor {
   void on_handshake_done(consensus::NodeId peer, bool is_log_only);
   /// Takes a frame of the kind `checkpoint`, `served` or `fenced`.
   void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
-  /// Takes the break of a committed skip. Fences a member whose state has results that the skip changes, if clients
-  /// have seen them. Any other member replays its journal with the skip.
-  void on_skip_break(const HistoryBreak& committed);
+  /// Takes a committed skip that has a break. Fences this member if it has released results that the skip changes, or
+  /// if its snapshot has them. Any other member replays its journal with the skip.
+  void on_skip_break(const Skip& skip);
 
  private:
   // A log-only member leaves these numbers of election timeouts to the voters that execute.

@@ -103,7 +103,7 @@ void Epochs::append_proposed_break() {
   answer(proposer, ProposalOutcome::committed);
 }
 
-/// The proposer may have been down while another member served. The range would omit those results. Blocking.
+/// The proposer may have been down while another member served. The range would omit those results.
 Result<bool> Epochs::is_outdated(const HistoryBreak& proposed) const {
   if (proposed.last_batch >= context_.engine.status().last_index) return false;
 

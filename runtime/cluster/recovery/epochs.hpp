@@ -67,6 +67,9 @@ class Epochs {
   [[nodiscard]] bool awaits_break() const { return awaits_break_; }
   /// Returns true if a proposed break needs a leader.
   [[nodiscard]] bool has_proposal() const { return find_proposer() != 0; }
+  /// Returns true if the journal has a request or another break after the range that an operator has confirmed.
+  /// Blocking.
+  [[nodiscard]] Result<bool> is_outdated(const HistoryBreak& proposed) const;
 
  private:
   struct Peer {
@@ -81,7 +84,6 @@ class Epochs {
 
   void announce(const EpochReport& report);
   [[nodiscard]] consensus::NodeId find_proposer() const;
-  [[nodiscard]] Result<bool> is_outdated(const HistoryBreak& proposed) const;
   void answer(consensus::NodeId proposer, ProposalOutcome outcome);
   void append_own_break();
   void append_proposed_break();

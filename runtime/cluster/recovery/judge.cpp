@@ -53,7 +53,7 @@ bool may_skip(const ClusterEvidence& evidence, const Member& proposer) {
   const std::uint64_t batch = report.proposal.invocation.batch;
   if (!waits_for(evidence, proposer, batch) || report.proposal.end_batch() > evidence.last_batch) return false;
 
-  if (report.is_confirmed != 0) return evidence.has_majority() && evidence.find_executor_of(batch) == nullptr;
+  if (report.confirmed_batch != 0) return evidence.has_majority() && evidence.find_executor_of(batch) == nullptr;
   if (!is_unseen(evidence, batch)) return false;
 
   const auto is_automatic = [](const Member& member) { return !member.report || member.report->is_automatic != 0; };
@@ -97,6 +97,14 @@ std::uint64_t ClusterEvidence::crashed_batch() const {
   std::uint64_t batch = 0;
   for (const Member& member : members)
     if (member.report) batch = std::max(batch, member.report->crashed_batch);
+  return batch;
+}
+
+std::uint64_t ClusterEvidence::confirmed_batch(const InvocationId& id) const {
+  std::uint64_t batch = 0;
+  for (const Member& member : members)
+    if (member.report && member.report->proposal.invocation == id)
+      batch = std::max(batch, member.report->confirmed_batch);
   return batch;
 }
 

@@ -44,12 +44,13 @@ struct CrashReport {
   std::uint8_t asks_for_retry = 0;
   std::uint8_t has_crashed_twice = 0;
   std::uint8_t is_automatic = 0;  ///< 1 if the member has `on_crash = "skip"`.
-  std::uint8_t is_confirmed = 0;  ///< 1 if an operator accepts that the proposal may change results.
-  std::uint8_t zero[3] = {};
+  std::uint8_t zero[4] = {};
+  /// An operator accepts that the proposal may change the results up to this batch. 0 without a confirmation.
+  std::uint64_t confirmed_batch = 0;
 
   friend bool operator==(const CrashReport&, const CrashReport&) = default;
 };
-static_assert(sizeof(CrashReport) == 264 && offsetof(CrashReport, absences) == 32);
+static_assert(sizeof(CrashReport) == 272 && offsetof(CrashReport, absences) == 32);
 static_assert(offsetof(CrashReport, proposal) == 56 && offsetof(CrashReport, is_waiting) == 256);
 
 /// What one member knows about the crashes of its cluster.
@@ -68,6 +69,8 @@ struct ClusterEvidence {
 
   /// Returns the newest batch in which a member has crashed, or 0.
   [[nodiscard]] std::uint64_t crashed_batch() const;
+  /// Returns the largest CrashReport::confirmed_batch of the members that propose to skip `id`.
+  [[nodiscard]] std::uint64_t confirmed_batch(const InvocationId& id) const;
   /// Returns the first member whose running process has executed `batch`, or null.
   [[nodiscard]] const Member* find_executor_of(std::uint64_t batch) const;
   /// Returns true if a majority of the voters has reported.

@@ -151,7 +151,8 @@ TEST_CASE_FIXTURE(Cluster, "an operator's skip comes first, and needs no automat
 
 TEST_CASE_FIXTURE(Cluster, "a confirmed skip is a break only if a member may have released the batch") {
   halt_all();
-  node(1).proposal.has_operator = node(1).is_confirmed = 1;
+  node(1).proposal.has_operator = 1;
+  node(1).confirmed_batch = UINT64_MAX;
   CHECK((verdict().skip.scope() == SkipScope::requests && !verdict().needs_break));
 
   node(3).first_unseen = 11;
@@ -164,7 +165,7 @@ TEST_CASE_FIXTURE(Cluster, "a confirmed skip needs only a majority, of which non
   node(1).proposal.has_operator = 1;
   CHECK(verdict().kind == Kind::none);
 
-  node(1).is_confirmed = 1;
+  node(1).confirmed_batch = UINT64_MAX;
   CHECK(verdict().skip.scope() == SkipScope::invocation);  // Node 3 may have acknowledged the later requests.
   CHECK(verdict().needs_break);
 

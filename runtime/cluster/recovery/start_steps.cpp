@@ -102,7 +102,7 @@ Result<void> complete_unfence(Disk& disk, const std::string& directory, const Be
   return {};  // Another process has completed the order.
 }
 
-/// A node whose snapshot follows the skipped batch never replays it. Its peers compare that state as any other.
+/// A node whose snapshot follows the skipped batch never replays it. A member is fenced instead.
 HistoryBreak find_pending_break(Disk& disk, const std::string& directory, const HardState& state) {
   // The replay reports a skip file that is unreadable.
   for (const HistoryBreak& each : read_skip_breaks(disk, directory).value_or(std::vector<HistoryBreak>()))

@@ -36,10 +36,20 @@ bool is_behind_fenced_leader(const MemberReport& member, const std::vector<Membe
   });
 }
 
+/// `covering` covers the last results that the member has released.
+void note_omitted_results(MemberReport& member, const HistoryBreak& covering) {
+  const bool has_entered = member.last_break.last_batch >= covering.last_batch;
+  if (has_entered || member.is_rejoining || member.served_batch <= member.equal_batch) return;
+
+  // A member that has lagged too far has replaced its journal with a peer's snapshot.
+  member.omitted_by = covering;
+  member.keeps_state = member.has_state && !member.is_fetching && member.snapshot_batch <= covering.last_batch;
+}
+
 struct Planner {
   [[nodiscard]] Result<UnfencePlan> choose_source(std::uint64_t source) const;
   [[nodiscard]] Result<MemberReport> find_equal_hash(const MemberReport& member, const MemberReport& source) const;
-  [[nodiscard]] Result<void> compare_released(const MemberReport& member, UnfencePlan& plan) const;
+  [[nodiscard]] Result<void> compare_released(MemberReport& member, UnfencePlan& plan) const;
   [[nodiscard]] Result<void> examine_fenced_source(UnfencePlan& plan) const;
   [[nodiscard]] Result<UnfencePlan> plan_from(const MemberReport& source) const;
   [[nodiscard]] Result<Dispute> sides_at(std::uint64_t batch, const MemberReport& source) const;
@@ -109,11 +119,19 @@ Result<MemberReport> Planner::find_equal_hash(const MemberReport& member, const 
 }
 
 /// Adds a break to the plan if `member` may have released other results than the source has.
-Result<void> Planner::compare_released(const MemberReport& member, UnfencePlan& plan) const {
+Result<void> Planner::compare_released(MemberReport& member, UnfencePlan& plan) const {
   const MemberReport& source = plan.source;
-  if (member.served_batch == 0 || source.last_break.covers(member.served_batch)) return {};
+  if (member.served_batch == 0) return {};
 
+  // The member may have been down during several breaks.
   const MemberReport at_source = LOCKSTEP_TRY(report_at(source, member.served_batch));
+  const HistoryBreak& covering =
+      source.last_break.covers(member.served_batch) ? source.last_break : at_source.earlier_break;
+  if (covering.exists() && covering.last_batch <= source.last_break.last_batch) {
+    note_omitted_results(member, covering);
+    return {};
+  }
+
   const bool has_hash = at_source.hashed_batch == member.served_batch;
   const std::uint64_t compared_batch =
       source.serves ? std::max(member.equal_batch, member.compared_batch) : source.equal_batch;
@@ -123,8 +141,11 @@ Result<void> Planner::compare_released(const MemberReport& member, UnfencePlan& 
                                     member.served_batch, source.node,
                                     has_hash ? "other results" : "no hash to compare with"));
 
+  // The choice of an earlier epoch also undoes what the member's last break has changed.
   if (source.keeps_state) {
-    widen_break(plan, source.equal_batch, source.equal_seq);  // The last break has begun there.
+    widen_break(plan, source.equal_batch, source.equal_seq);
+    if (member.last_break.last_batch > source.last_break.last_batch)
+      widen_break(plan, member.last_break.equal_batch, member.last_break.equal_seq);
     return {};
   }
 
@@ -179,7 +200,7 @@ Result<UnfencePlan> Planner::plan_from(const MemberReport& source) const {
     if (member.fenced_batch != 0) plan.fenced.push_back(member);
   }
 
-  for (const MemberReport& member : plan.fenced) LOCKSTEP_TRY(compare_released(member, plan));
+  for (MemberReport& member : plan.fenced) LOCKSTEP_TRY(compare_released(member, plan));
   if (!source.serves) LOCKSTEP_TRY(examine_fenced_source(plan));
 
   LOCKSTEP_ASSERT(plan.needed_break.exists() != plan.doubts.empty(),

@@ -60,6 +60,8 @@ struct MemberReport {
   std::uint64_t served_batch = 0;    ///< Its newest served checkpoint, or 0.
   std::uint64_t served_seq = 0;
   std::string served_effects = {};
+  std::uint64_t snapshot_batch = 0;
+  HistoryBreak omitted_by = {};  ///< The break that has given up its released results. The plan sets it.
 
   // About the batch that the request names.
   std::uint64_t hashed_batch = 0;  ///< The first batch from there on of which the member has hashes, or 0.
@@ -68,6 +70,7 @@ struct MemberReport {
   std::string effects = {};        ///< The effects hash of `hashed_batch`.
   bool has_unhashed_term = false;  ///< Shortly before the member diverged, a leader failed without hashing its replies.
   bool has_later_requests = false;  ///< A later leader than that of the batch may have answered requests.
+  HistoryBreak earlier_break = {};  ///< A break before the last one that covers the batch.
 };
 
 struct Dispute {

@@ -172,10 +172,10 @@ CrashReport Verdicts::own_report() const {
   report.has_crashed_twice = crash && crash->halts();
   if (wait_.ordered_skip.is_valid()) {
     report.proposal = {wait_.ordered_skip, wait_.ordered_chain};
-    report.is_confirmed = 1;
+    report.confirmed_batch = wait_.ordered_end;
   } else if (crash && request_ && request_->id == crash->invocation.id) {
     report.proposal = options_.choice.by_operator();
-    report.is_confirmed = request_->is_ordered;
+    report.confirmed_batch = request_->is_ordered ? UINT64_MAX : 0;
   } else if (crash && options_.choice.obstacle.empty()) {
     report.proposal = options_.choice.skip;
   }
@@ -266,6 +266,14 @@ void Verdicts::append_verdict() {
   if (skips && !context_.is_log_only) return;  // This leader will soon have crashed in the batch, or have executed it.
   if (skips && verdict.skip.has_only_id()) skips = has_batch_of(context_, verdict.skip);
 
+  // A member may have served more requests since the operator saw the list.
+  if (skips && verdict.needs_break) {
+    if (context_.pool.durable().read() < known.last_batch) return;
+    const Result<bool> outdated = epochs_.is_outdated({.last_batch = known.confirmed_batch(verdict.skip.invocation)});
+    if (!outdated) return context_.state.fail_with(outdated.error());
+    skips = !*outdated;
+  }
+
   // Cluster time stands still while no leader serves.
   if (skips && !verdict.skip.has_only_id()) verdict.skip.time_ns = context_.clock.wall_ns();
   if (skips && verdict.needs_break) {
@@ -333,7 +341,7 @@ void Verdicts::act() {
 void Verdicts::adopt(const Skip& skip) {
   if (is_known(skip) || context_.state.failed()) return;
 
-  if (skip.history_break.exists() && on_break_) on_break_(skip.history_break);
+  if (skip.history_break.exists() && on_break_) on_break_(skip);
   if (context_.state.failed()) return;
   if (const auto stored = store_skip(context_.disk, context_.directory, skip); !stored)
     return context_.state.fail_with(stored.error());

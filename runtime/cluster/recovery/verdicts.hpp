@@ -84,8 +84,8 @@ class Verdicts {
     return !inspects_requests_ || inspect(leader, request);
   }
 
-  /// Sets a callback that receives the break of a committed skip, before the member stores that skip.
-  void on_break(std::function<void(const HistoryBreak&)> listener) { on_break_ = std::move(listener); }
+  /// Sets a callback that receives each committed skip that has a break, before the member stores it.
+  void on_break(std::function<void(const Skip&)> listener) { on_break_ = std::move(listener); }
 
   void on_connected(consensus::NodeId peer);
   void on_skip(const Skip& skip) { adopt(skip); }
@@ -146,7 +146,7 @@ class Verdicts {
   Options options_;
   CrashFile* file_;
   Skips& skips_ = options_.skips;
-  std::function<void(const HistoryBreak&)> on_break_;
+  std::function<void(const Skip&)> on_break_;
 
   VerdictWait wait_;  // A copy of the stored one.
   std::deque<CommittedVerdict> unhandled_;

@@ -182,7 +182,7 @@ TEST_CASE("frames match the golden file") {
   const Skip skip{{812, 5, 1}, {6, 7}, 815, 8, 9, 10, {11, 12, 13}, 14, {15}, 17, SkipScope::requests, 1, 1};
   write_frame(PeerFrameKind::skip, skip.bytes(), frames);
   write_frame(PeerFrameKind::crash_report,
-              object_bytes(CrashReport{815, 811, 810, 812, {8, 809}, 12, {{812, 5, 1}}, 1, 1, 1, 1, 1}), frames);
+              object_bytes(CrashReport{815, 811, 810, 812, {8, 809}, 12, {{812, 5, 1}}, 1, 1, 1, 1, {}, 814}), frames);
   for (const PeerFrameKind kind : {PeerFrameKind::served, PeerFrameKind::fenced})
     write_frame(kind, object_bytes(body_of(Checkpoint{64, 190, 17, {1, 2}, {3, 4}, {5, 6}})), frames);
   write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 0, 7, 812, 2, 5000}}),

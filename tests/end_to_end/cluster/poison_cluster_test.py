@@ -263,8 +263,8 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
     cluster.stop_and_verify()
 
 
-def skip_after_the_leader_has_served(new_cluster):
-    """A request crashes only the followers. The leader answers it and two more, fails, and returns after the skip."""
+def halt_the_followers(new_cluster):
+    """A request crashes only the followers. The leader answers it and two more."""
     settings = {"cluster.election_ms": 2000, "genesis.checkpoint_interval": 1}  # The command must await an election.
     cluster = new_cluster(poison, settings, resp=True, start=False)
     cluster.admin_to_bind = lambda i: cluster.network.address(i, "admin")
@@ -275,6 +275,31 @@ def skip_after_the_leader_has_served(new_cluster):
     assert cluster.wait_halted() == [1, 2]
     assert [poison_add(cluster, 100) for _ in range(2)] == [crash_value + 100, crash_value + 200]
 
+    (fault,) = [each for each in recover(cluster)["faults"] if each["kind"] == "halted"]
+    assert "recover skip" not in json.dumps(fault["remedies"])
+    return cluster
+
+
+def recover(cluster):
+    return run_json(lockstep, "recover", "--admin", *cluster.admins(), status=5)
+
+
+def test_a_confirmation_does_not_cover_later_requests(new_cluster):
+    cluster = halt_the_followers(new_cluster)
+    invocation = cluster.nodes[1].status()["halted"]["invocation"]
+    cluster.stop(1)
+    run(lockstep, "recover", "skip", invocation, "--data", cluster.data(1), "--confirm")
+    assert poison_add(cluster, 100) == crash_value + 300
+
+    cluster.kill(0)
+    cluster.launch(1)
+    wait_until("the member halts again", lambda: 1 in cluster.wait_halted(), cluster.logs)
+    assert not any(journal_records(lockstep, cluster.data(i), "--type", "skip") for i in (1, 2))
+
+
+def skip_after_the_leader_has_served(new_cluster, must_install=False):
+    """The leader fails, and returns after the skip."""
+    cluster = halt_the_followers(new_cluster)
     seq = journal_records(lockstep, cluster.data(0), "--type", "poison.Add")[-1]["seq"]
     compare = (lockstep, "cluster", "compare", "--last=1", cluster.data(0))
     cluster.wait("the replies have a hash", lambda: run_json(*compare)["checkpoints"][0]["seq"] >= seq)
@@ -285,10 +310,20 @@ def skip_after_the_leader_has_served(new_cluster):
     for output in capture(*command, status=5).stdout, run(*command, "--confirm"):
         assert "may differ from what clients were told" in output and f"seq {seq} " in output, output
 
-    cluster.launch(0)
+    if not must_install:
+        cluster.launch(0)
     unban(cluster.nodes[cluster.leader(among=(1, 2))])
     assert poison_add(cluster, 1) == 201
     assert "last_break" in cluster.nodes[cluster.leader(among=(1, 2))].status()
+    if must_install:  # After a start, the log of a member begins at its second newest snapshot.
+        for _ in range(2):
+            poison_add(cluster, 0)
+            for i in 1, 2:
+                run(lockstep, "cluster", "snapshot", "--admin", cluster.admin(i))
+        for i in 1, 2:
+            cluster.restart(i, {})
+        cluster.launch(0)
+        cluster.wait_log("installed a snapshot", 0)
     cluster.wait("the old leader is fenced", lambda: "fenced" in cluster.nodes[0].try_status())
     return cluster
 
@@ -297,18 +332,31 @@ def skip_after_the_leader_has_served(new_cluster):
 def test_a_member_keeps_the_results_that_a_skip_omits_until_an_operator_chooses(new_cluster, keeps_skip):
     cluster = skip_after_the_leader_has_served(new_cluster)
     admins = ("--admin", *cluster.admins())
-    (omitted,) = run_json(lockstep, "recover", *admins, status=5)["omitted"]
+    (omitted,) = recover(cluster)["omitted"]
     assert omitted["node"] == 1 and str(crash_value + 200) in omitted["results"]["requests"][-1]["told"], omitted
 
     if not keeps_skip:
-        fails(1, ["--confirm"], lockstep, "recover", "unfence", *admins, "--source", "1")
+        preview = capture(lockstep, "recover", "unfence", *admins, "--source", "1", status=1)
+        assert "--confirm" in preview.stderr and "unchanged" not in preview.stdout, preview
         chosen = run_json(lockstep, "recover", "unfence", *admins, "--source", "1", "--confirm")
         assert chosen["break"]["equal_seq"] == omitted["results"]["equal_seq"] > 1
     assert "--confirm" not in run(lockstep, "recover", "unfence", *admins)
 
     cluster.wait_converged()
+    assert not any("replay_differs" in json.dumps(node.status()) for node in cluster.nodes)
     assert [poison_total(node) for node in cluster.nodes] == [201 + (0 if keeps_skip else crash_value)] * 3
     cluster.stop_and_verify()
+
+
+def test_the_omitted_results_are_listed_after_a_snapshot_has_replaced_the_journal(new_cluster):
+    cluster = skip_after_the_leader_has_served(new_cluster, must_install=True)
+    (omitted,) = cluster.wait("the results are listed", lambda: recover(cluster).get("omitted"))
+    assert str(crash_value + 200) in omitted["results"]["requests"][-1]["told"], omitted
+    assert "--source" not in json.dumps(recover(cluster)["faults"])
+
+    assert "--confirm" not in run(lockstep, "recover", "unfence", "--admin", *cluster.admins())
+    cluster.wait_converged()
+    assert [poison_total(node) for node in cluster.nodes] == [201] * 3
 
 
 def test_an_operator_skips_a_request_that_gets_the_members_killed(new_cluster):

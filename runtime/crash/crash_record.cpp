@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -97,6 +98,9 @@ Result<void> CrashFile::forget_crash(Disk& disk, const std::string& directory) {
 
 Result<void> CrashFile::order_skip(Disk& disk, const std::string& directory, const Skip& skip) {
   const std::uint64_t last_batch = LOCKSTEP_TRY(find_last_batch(disk, directory, skip.invocation.batch));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, last_batch));
+  LOCKSTEP_TRY(reader.next());
+
   return change(disk, directory, [&](CrashRecord& record) {
     VerdictWait& wait = record.wait;
     // No verdict that the journal already has can be about this order.
@@ -105,6 +109,7 @@ Result<void> CrashFile::order_skip(Disk& disk, const std::string& directory, con
     wait.ordered_skip = skip.invocation;
     wait.ordered_chain = skip.chain;
     wait.ordered_end = last_batch;
+    wait.ordered_term = reader.term();
   });
 }
 

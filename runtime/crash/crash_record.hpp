@@ -95,9 +95,10 @@ struct VerdictWait {
   Digest ordered_chain = {};       ///< Of its batch.
   std::uint8_t is_waiting = 0;
   std::uint8_t zero[7] = {};
-  std::uint64_t ordered_end = 0;  ///< The end of the journal whose requests that operator has seen.
+  std::uint64_t ordered_end = 0;   ///< The end of the journal whose requests that operator has seen.
+  std::uint64_t ordered_term = 0;  ///< The term of that batch.
 };
-static_assert(sizeof(VerdictWait) == 80 && offsetof(VerdictWait, ordered_skip) == 32 &&
+static_assert(sizeof(VerdictWait) == 88 && offsetof(VerdictWait, ordered_skip) == 32 &&
               offsetof(VerdictWait, is_waiting) == 64);
 
 struct CrashRecord {
@@ -110,7 +111,7 @@ struct CrashRecord {
   std::uint64_t skip_files = 0;  ///< The result of hash_skip_files() at the crash.
   VerdictWait wait = {};
 };
-static_assert(sizeof(CrashRecord) == 352 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, wait) == 272);
+static_assert(sizeof(CrashRecord) == 360 && offsetof(CrashRecord, crash) == 40 && offsetof(CrashRecord, wait) == 272);
 
 /// Thread-safe. The functions that return a Result block until the record is durable.
 class CrashFile {

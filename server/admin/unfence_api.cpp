@@ -319,6 +319,10 @@ DoubtedRequests Unfencer::disputed(const UnfencePlan& plan, const MemberReport& 
   other.source = rival;
   other.has_unknown_replies |= plan.source.serves;  // A member saves its replies only when it is fenced.
   other.needed_break = {rival.equal_batch, rival.equal_seq, std::max(plan.source.last_batch, rival.last_batch)};
+
+  // The choice of an earlier epoch also undoes the last break.
+  if (const HistoryBreak& last = plan.source.last_break; rival.keeps_state && last.equal_batch < rival.equal_batch)
+    other.needed_break = {last.equal_batch, last.equal_seq, other.needed_break.last_batch};
   return doubted(other);
 }
 

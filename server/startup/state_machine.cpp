@@ -578,7 +578,10 @@ Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(co
 Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& difference) {
   if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
     // An operator may have chosen a state that precedes a confirmed skip.
-    const auto explains = [&](const Skip& skip) { return fence_ && skip.history_break.covers(fence_->batch); };
+    const auto explains = [&](const Skip& skip) {
+      const bool is_overruled = identity_.confirmed_break.last_batch > skip.history_break.last_batch;
+      return is_overruled && fence_ && skip.history_break.covers(fence_->batch);
+    };
     if (std::ranges::any_of(skips_.all, explains)) {
       log(LogLevel::info, "node", "{}: a skip changes the replay, so the node starts from {}", config_.data,
           saved->snapshot->path());

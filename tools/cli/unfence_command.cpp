@@ -353,7 +353,7 @@ class UnfenceCommand {
     if (!omitted) return say("warning: node {} cannot list its results: {}", member.node, omitted.error().message);
 
     result_["omitted"].push_back({{"node", member.node}, {"results", *omitted}});
-    say("node {} gives up its results, which a break omits; {}its folders diverged-* and bundle-* keep its old state",
+    say("node {} gives up its results, which a break omits; {}its folders diverged-* and bundle-* keep the evidence",
         member.node, omitted->text());
   }
 

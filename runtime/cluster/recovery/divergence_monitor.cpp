@@ -90,10 +90,14 @@ void DivergenceMonitor::on_skip_break(const Skip& skip) {
   epochs_.enter(committed);
   if (context_.is_standalone || fence_) return;
 
+  const HardState& state = context_.writer.hard_state();
+  const std::uint64_t executed_epoch = context_.snapshots != nullptr ? context_.snapshots->last_break().last_batch : 0;
+  if (std::max(executed_epoch, state.confirmed_break.last_batch) >= committed.last_batch) return;
+
   const bool has_executed = !context_.is_log_only && context_.pool.executed_by_all() > committed.equal_batch;
   const bool has_released = has_executed && last_served() > committed.equal_batch;
-  const std::uint64_t snapshot = context_.writer.hard_state().snapshot_index;
-  const bool starts_after_skip = snapshot >= skip.invocation.batch && committed.covers(snapshot);
+  const bool starts_after_skip =
+      state.snapshot_index >= skip.invocation.batch && committed.covers(state.snapshot_index);
   if (!has_released && !starts_after_skip) return;
 
   const std::uint64_t batch = committed.equal_batch + 1;

@@ -91,8 +91,8 @@ class DivergenceMonitor {
   void on_handshake_done(consensus::NodeId peer, bool is_log_only);
   /// Takes a frame of the kind `checkpoint`, `served` or `fenced`.
   void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
-  /// Takes a committed skip that has a break. Fences this member if it has released results that the skip changes, or
-  /// if its snapshot has them. Any other member replays its journal with the skip.
+  /// Takes a committed skip that has a break. Fences this member if its snapshot has results that the skip changes, or
+  /// if its running state has released them. Any other member replays its journal with the skip.
   void on_skip_break(const Skip& skip);
 
  private:

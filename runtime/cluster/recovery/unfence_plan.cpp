@@ -127,7 +127,8 @@ Result<void> Planner::compare_released(MemberReport& member, UnfencePlan& plan) 
   const MemberReport at_source = LOCKSTEP_TRY(report_at(source, member.served_batch));
   const HistoryBreak& covering =
       source.last_break.covers(member.served_batch) ? source.last_break : at_source.earlier_break;
-  if (covering.exists() && covering.last_batch <= source.last_break.last_batch) {
+  const bool is_followed = covering.exists() && covering.last_batch <= source.last_break.last_batch;
+  if (is_followed && member.fenced_batch > covering.equal_batch) {
     note_omitted_results(member, covering);
     return {};
   }

@@ -52,7 +52,7 @@ struct MemberReport {
   bool lacks_objects = false;  ///< It was killed, or a save failed, before it had kept its hosted objects.
   bool is_fetching = false;
   bool is_rejoining = false;       ///< See cluster::Rejoin::fetches.
-  bool keeps_state = false;        ///< See cluster::Rejoin::keeps_state.
+  bool keeps_state = false;        ///< See cluster::Rejoin::keeps_state. The plan also sets it for an earlier break.
   bool can_send_snapshot = false;  ///< It has one of its release that precedes the divergence, or needs none.
   std::uint64_t equal_batch = 0;
   std::uint64_t equal_seq = 0;

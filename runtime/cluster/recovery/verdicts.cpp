@@ -172,7 +172,10 @@ CrashReport Verdicts::own_report() const {
   report.has_crashed_twice = crash && crash->halts();
   if (wait_.ordered_skip.is_valid()) {
     report.proposal = {wait_.ordered_skip, wait_.ordered_chain};
-    report.confirmed_batch = wait_.ordered_end;
+    // A leader may have replaced the batches that the operator has seen.
+    const consensus::Entry* const end = context_.engine.entry(wait_.ordered_end);
+    const bool has_committed = committed >= wait_.ordered_end && end != nullptr && end->term == wait_.ordered_term;
+    report.confirmed_batch = has_committed ? wait_.ordered_end : 0;
   } else if (crash && request_ && request_->id == crash->invocation.id) {
     report.proposal = options_.choice.by_operator();
     report.confirmed_batch = request_->is_ordered ? UINT64_MAX : 0;
@@ -272,6 +275,9 @@ void Verdicts::append_verdict() {
     const Result<bool> outdated = epochs_.is_outdated({.last_batch = known.confirmed_batch(verdict.skip.invocation)});
     if (!outdated) return context_.state.fail_with(outdated.error());
     skips = !*outdated;
+    if (!skips)
+      log(LogLevel::warning, "cluster", "the log has requests that the confirmed skip of {} did not list; retrying",
+          verdict.skip.invocation.text());
   }
 
   // Cluster time stands still while no leader serves.
@@ -339,10 +345,11 @@ void Verdicts::act() {
 
 /// Stores a skip that has committed, and passes it on to the peers.
 void Verdicts::adopt(const Skip& skip) {
-  if (is_known(skip) || context_.state.failed()) return;
+  if (std::ranges::count(skips_.all, skip) != 0 || context_.state.failed()) return;
 
+  // A member that has pruned the skipped batch may still have its old results.
   if (skip.history_break.exists() && on_break_) on_break_(skip);
-  if (context_.state.failed()) return;
+  if (is_known(skip) || context_.state.failed()) return;
   if (const auto stored = store_skip(context_.disk, context_.directory, skip); !stored)
     return context_.state.fail_with(stored.error());
 

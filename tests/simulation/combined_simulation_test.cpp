@@ -573,7 +573,7 @@ std::string names_of(const Features& has) {
 TEST_CASE("the guarantees hold when features meet") {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 40);
+  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 100);
   if (!http::WebSockets::is_available()) report_skip("lockstep was built without wslay, so no seed uses WebSocket");
   if (!require_signed_tokens()) report_skip("lockstep was built without libjose, so no seed uses signed tokens");
 
@@ -588,8 +588,8 @@ TEST_CASE("the guarantees hold when features meet") {
   Totals& totals = coverage.totals;
   const Overlaps::Pair rarest = coverage.overlaps.rarest();
   MESSAGE(seeds, " seeds: ", text_of(totals), "; the rarest overlap is that of ", rarest.names, ", in ", rarest.seeds);
-  if (seeds < 40) return;
-  CHECK(rarest.seeds >= std::max<std::uint64_t>(seeds / 100, 1));
+  if (seeds < 100) return;
+  CHECK(rarest.seeds >= seeds / 100);
   CHECK(totals["answers"] > 100 * seeds);
   for (const char* count : {"full_links",
                             "skips",
@@ -658,7 +658,7 @@ TEST_CASE("after a confirmed skip, only the results in its break change, and eac
 }
 
 TEST_CASE("the break of a skip includes an earlier break that covers its batch") {
-  require_scenario(222, [](std::uint64_t seed) {
+  require_scenario(245, [](std::uint64_t seed) {
     Coverage coverage;
     CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(confirmed_skips), coverage) == "");
     return coverage.totals["skips_within_breaks"] != 0;

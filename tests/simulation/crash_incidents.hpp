@@ -47,6 +47,7 @@ class CrashIncidents {
 
     if (!confirmed_batches_.empty()) watch_breaks();
     check_old_snapshots();
+    if (!has_crashed_ && incidents_ != 0 && divergences_.is_active()) notice_halt();
     if (has_crashed_ && linked_.below(200) == 0) operate();
   }
 
@@ -126,6 +127,12 @@ class CrashIncidents {
     // The crash handler lets the journal store what the node has acknowledged.
     if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
     members_.crash_in_handler(Crash::process_crash);
+  }
+
+  /// A member that an operator resumes halts at once, if it had crashed twice before it was fenced.
+  void notice_halt() {
+    for (std::uint32_t i = 0; i != members_.size(); ++i) has_crashed_ |= linked_.has_halted(group_, i);
+    if (has_crashed_) working_at_ = linked_.now();
   }
 
   void operate() {

@@ -610,10 +610,10 @@ class LinkedGroups {
   [[nodiscard]] MemoryDisk leader_disk(std::size_t group) {
     return groups[group].at(*groups[group].leader()).disk().copy();
   }
-  /// Returns 0 if the group has no leader.
+  /// Returns 0 if the group has no leader, or a fenced one.
   [[nodiscard]] std::int64_t leader_metric(std::size_t group, const std::string& name) {
     const auto leader = groups[group].leader();
-    if (!leader) return 0;
+    if (!leader || groups[group].at(*leader).node().is_fenced()) return 0;
     const std::string text = groups[group].at(*leader).node().admin_handlers().metrics();
     const std::size_t at = text.find("\n" + name + " ");
     REQUIRE(at != std::string::npos);

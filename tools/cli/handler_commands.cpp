@@ -46,8 +46,12 @@ struct SkipOptions {
 DoubtedRequests show_break(const SkipOptions& options, const Result<DoubtedRequests>& listed,
                            const HistoryBreak& range) {
   DoubtedRequests doubted = listed.value_or(DoubtedRequests());
-  if (range.exists() && range.equal_seq < doubted.range.equal_seq) doubted.is_complete = false;
-  if (range.exists()) doubted.range = range;
+  if (range.exists()) {
+    // The break may include an earlier one, and the member that has listed the requests may have lagged.
+    const bool is_wider = range.equal_seq < doubted.range.equal_seq || range.last_batch > doubted.range.last_batch;
+    if (is_wider) doubted.is_complete = false;
+    doubted.range = range;
+  }
 
   if (listed)
     fmt::print(options.json ? stderr : stdout, "{}", doubted.text());

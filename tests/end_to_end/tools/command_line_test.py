@@ -257,6 +257,15 @@ def test_skip_names_the_member_that_took_the_decision():
         assert requests == ["POST /cluster/skip?invocation=8.5.1"]
 
 
+def test_skip_does_not_call_its_list_complete_if_the_break_is_wider():
+    listed = {"equal_batch": 7, "equal_seq": 20, "last_batch": 9}
+    for change, is_complete in ({}, True), ({"last_batch": 10}, False), ({"equal_batch": 5, "equal_seq": 12}, False):
+        listing = {"result": {**listed, "requests": [], "complete": True}}
+        with scripted_admin(listing, cluster_page("skip", "done", **{"break": listed | change})) as (admin, _):
+            printed = run_json(lockstep, "recover", "skip", "8.5.1", "--confirm", "--admin", admin)
+            assert printed["break"] == listed | change | {"requests": [], "complete": is_complete}
+
+
 def test_a_membership_change_is_sent_once_and_then_polled():
     waiting = cluster_page("change", "waiting", change=4)
     remove = lockstep, "cluster", "remove", "3", "--admin"

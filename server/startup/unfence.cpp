@@ -75,9 +75,20 @@ Result<void> save_state_after_break(Replayer& replayer, Recovered journal) {
   return hashes.sync();
 }
 
-/// Opens the release that a start would replay first.
-Result<DataDirectory> open_replayed_release(const DataDirectory& whole, const Application& application) {
-  const Release& release = whole.release_at(whole.snapshots().empty() ? 0 : whole.snapshots().back().batch);
+/// Returns the batch of the newest snapshot that a start can use, or 0. A node that was killed just after a snapshot
+/// may have neither listed it nor stored its hashes.
+Result<std::uint64_t> find_start_batch(const DataDirectory& whole) {
+  const HardState state = LOCKSTEP_TRY(load_hard_state(whole.disk(), whole.path()));
+  const std::uint64_t confirmed_batch = std::max(state.snapshot_index, whole.last_hashed_batch());
+
+  std::uint64_t batch = 0;
+  for (const Position& snapshot : whole.snapshots())
+    if (snapshot.batch <= confirmed_batch) batch = snapshot.batch;
+  return batch;
+}
+
+Result<DataDirectory> open_release_at(const DataDirectory& whole, std::uint64_t batch, const Application& application) {
+  const Release& release = whole.release_at(batch);
   if (release.is_run_by(application)) return whole.only(release);
   return fail(ErrorCode::incompatible,
               fmt::format("{}: only release {} can replay the journal; run this command with its executable, and then "
@@ -88,11 +99,13 @@ Result<DataDirectory> open_replayed_release(const DataDirectory& whole, const Ap
 Result<Unfenced> unfence_standalone(Disk& disk, const std::string& path, DirectoryLock lock,
                                     const UnfenceOptions& options, const Crash& crash) {
   const auto whole = LOCKSTEP_TRY(DataDirectory::open_started(disk, path));
-  const auto directory = LOCKSTEP_TRY(open_replayed_release(whole, *options.application));
+  const std::uint64_t start_batch = LOCKSTEP_TRY(find_start_batch(whole));
+  const auto directory = LOCKSTEP_TRY(open_release_at(whole, start_batch, *options.application));
+
   ReplayerOptions settings{.loads_all_actors = true};
   if (options.on_progress)
     settings.on_progress = [&](std::uint64_t seq) { options.on_progress(seq, whole.last().seq); };
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, *options.application, UINT64_MAX, settings));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, *options.application, start_batch, settings));
   UnverifiedReplies replies(*replayer);
 
   // The next start deals with a batch that has crashed the node, and with an upgrade that it has not completed.

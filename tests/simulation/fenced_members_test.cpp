@@ -354,6 +354,39 @@ TEST_CASE("a leader whose replies were right needs no break, even if the others 
   CHECK_FALSE(cluster.recorded_break(wrong).exists());
 }
 
+TEST_CASE("`recover unfence` does not replay a standalone node from a snapshot that its start cannot use") {
+  SimulatedMembers members(application<BiasedBranch>(), 0, 1, {}, 30'000);
+  members.oracle().disable_state_checks();
+  members.found(0, 1);
+  TestClients test_clients(members, 3, 1);
+  MemoryDisk& live = members.at(0).disk();
+  const auto listed_batch = [&] { return must(load_hard_state(live, "/node")).snapshot_index; };
+  const auto run_until = [&](const auto& holds) { REQUIRE(members.wait([&] { return test_clients.act(), holds(); })); };
+
+  // The node is killed after its first snapshot, before it has listed that snapshot or stored its hashes.
+  run_until([&] { return !must(read_hash_log(live, "/node")).entries.empty(); });
+  REQUIRE(listed_batch() == 0);
+  MemoryDisk earlier = live.copy();
+  run_until([&] { return listed_batch() != 0; });
+  test_clients.kill(0, SimulatedMembers::Crash::process_crash);
+  MemoryDisk disk = members.disk_of(0).copy();
+  for (const char* const path : {"/node/hardstate", "/node/hashlog"}) {
+    const auto bytes = earlier.bytes(path);
+    disk.put(path, {bytes.begin(), bytes.end()});
+  }
+
+  BiasedBranch::extra = 1;
+  members.replace_disk(0, disk.copy());
+  CHECK(members.start_standalone().rejection().contains("recover unfence"));
+  members.kill(0);
+
+  const auto unfenced = cluster::unfence(disk, "/node", {&application<BiasedBranch>(), true, false});
+  CHECK_MESSAGE(unfenced, unfenced.error().message);
+  members.replace_disk(0, std::move(disk));
+  CHECK(members.start_standalone().rejection() == "");
+  BiasedBranch::extra = 0;
+}
+
 TEST_CASE("a member with the shortest log can be the source") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));

@@ -7,6 +7,8 @@
 #include <set>
 #include <vector>
 
+#include "journal/repair/skips.hpp"
+#include "journal/write/append_record.hpp"
 #include "runtime/cluster/recovery/member_state.hpp"
 #include "runtime/cluster/replicator.hpp"
 #include "runtime/crash/crash_record.hpp"
@@ -287,7 +289,10 @@ class Campaign {
     const auto third = static_cast<std::uint32_t>(below(members_.size()));
     const std::uint32_t asked = (third + 1) % members_.size();
     const std::uint32_t other = (third + 2) % members_.size();
-    const std::uint64_t operation = execute_and_kill_all();
+    const std::size_t earlier_digests = execute_crashing_operation();
+    const std::uint64_t operation = seen_.operations.size() - 1;
+    kill_all();
+    seen_.digests.resize(earlier_digests);  // The operator will give up the operation's result.
 
     if (behavior == ThirdMember::is_fenced) fence(third, last_checkpoint(third));
     if (behavior == ThirdMember::is_down || behavior == ThirdMember::has_no_crash) absent_member_ = third;
@@ -317,6 +322,31 @@ class Campaign {
     if (has_former_results && is_fenced(third)) fenced_member_ = third;
     for (std::uint32_t i = 0; i < members_.size(); ++i)
       if (is_fenced(i) && i != fenced_member_) report(fmt::format("node {} is fenced", i + 1));
+  }
+
+  void run_offline_skip(MissedRequests missed) {
+    members_.oracle().disable_state_checks();
+    const std::size_t earlier_digests = execute_crashing_operation();
+    const std::uint64_t operation = seen_.operations.size() - 1;
+    const std::uint32_t asked = members_.leader().value();
+    if (missed == MissedRequests::within_its_log) replace_tail_of(asked);
+    if (missed == MissedRequests::after_its_log) serve_without(asked);
+
+    kill_all();
+    restarts_members_ = false;
+    start(asked);
+    if (!expect("the replay crashes", [&] { return !members_.is_up(asked); })) return;
+    change_disk(asked, order_skip);
+    restarts_members_ = true;
+
+    if (missed == MissedRequests::none) {
+      seen_.digests.resize(earlier_digests);
+      seen_.skipped.insert(operation);
+      return expect_service();
+    }
+    expect("all members halt", [&] { return is_halted(0) && is_halted(1) && is_halted(2); });
+    pass(2000 * ms);
+    converge();
   }
 
   void run_absent_member() {
@@ -400,21 +430,64 @@ class Campaign {
     if (!has_converged) members_.oracle().report_violation(invariant::convergence, "a member is halted or behind");
   }
 
-  /// Lets all members execute and hash an operation that crashes in their next replay. Returns its id.
-  std::uint64_t execute_and_kill_all() {
+  /// Lets all members execute and hash an operation that crashes in their replay after kill_all(). Returns the number
+  /// of digests that the clients had seen before.
+  std::size_t execute_crashing_operation() {
     expect_service();
     const std::size_t earlier_digests = seen_.digests.size();
-    const std::uint64_t operation = seen_.operations.size();
     fixed_operations_ = UINT64_MAX;
     clients_[0].request({any_target(), Route::direct, Fault::crashes});
     expect("the request is acknowledged", [&] { return clients_[0].is_idle(); });
     pass(1500 * ms);  // Until the next checkpoint.
-
+    return earlier_digests;
+  }
+  void kill_all() {
     for (std::uint32_t i = 0; i < members_.size(); ++i) kill(i);
     fixed_operations_ = 0;
-    seen_.digests.resize(earlier_digests);  // The operator will give up the operation's result.
-    return operation;
   }
+
+  void serve_without(std::uint32_t member) {
+    absent_member_ = member;
+    kill(member);
+    expect_service();
+    pass(1500 * ms);
+    absent_member_.reset();
+  }
+  /// Leaves `leader` down with uncommitted batches. The others serve requests only within the range of those batches.
+  void replace_tail_of(std::uint32_t leader) {
+    constexpr std::uint64_t tail_batches = 8;
+    const consensus::Status last = members_.status(leader).value();
+    const std::uint64_t tail_end = last.last_index + tail_batches;
+
+    absent_member_ = leader;
+    kill(leader);
+    for (std::uint64_t i = 0; i != tail_batches; ++i)
+      change_disk(leader, [&](Disk& disk) { return append_checkpoint(disk, last.term); });
+    expect_service();
+
+    // Each election adds a batch without a request.
+    while (members_.violation().empty() && members_.status(*members_.leader())->commit_index < tail_end) {
+      kill(*members_.leader());
+      pass(1000 * ms);
+      expect("a leader is elected", [&] { return members_.leader().has_value(); });
+    }
+    absent_member_.reset();
+  }
+  static Result<void> append_checkpoint(Disk& disk, consensus::Term term) {
+    const auto schema = diaries().schema();
+    Recovered journal = LOCKSTEP_TRY(recover(disk, {.directory = "/node"}));
+    LOCKSTEP_TRY(append_record(disk, std::move(journal), {.kind = RecordKind::checkpoint}, {}, 0, schema,
+                               small_segment_for(schema), term));
+    return {};
+  }
+  /// Does the work of `recover skip --confirm --data`.
+  static Result<void> order_skip(Disk& disk) {
+    const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, "/node"));
+    const CrashEvidence evidence{.first_unseen = record.first_unseen};
+    const Skip skip = LOCKSTEP_TRY(skip_offline(disk, "/node", record.crash.invocation.id, evidence, true));
+    return CrashFile::order_skip(disk, "/node", skip);
+  }
+
   Checkpoint last_checkpoint(std::uint32_t stopped_member) {
     MemoryDisk disk = members_.disk_of(stopped_member).copy();
     const HashLogContent recorded = read_hash_log(disk, "/node").value();
@@ -507,7 +580,7 @@ class Campaign {
   /// Restarts the members that have ended, and reopens those that ask for it.
   void supervise() {
     for (std::uint32_t i = 0; i < members_.size(); ++i) {
-      if (!members_.is_up(i) && i != absent_member_ && below(100) == 0) start(i);
+      if (!members_.is_up(i) && restarts_members_ && i != absent_member_ && below(100) == 0) start(i);
       if (!members_.is_up(i) || members_.may_fail(i) || !members_.wants_reopening(i)) continue;
       if (reopening_odds_ != 1 && below(reopening_odds_) != 0) continue;
       stop(i);
@@ -651,6 +724,7 @@ class Campaign {
   std::deque<Client> clients_;
   std::deque<Subscriber> subscribers_;
   bool sends_requests_ = false;
+  bool restarts_members_ = true;
   std::uint64_t fault_odds_ = 1;
   std::uint64_t fixed_operations_ = 0;          // The operations before this one no longer fail.
   std::vector<std::uint32_t> crashes_;          // By member.
@@ -683,6 +757,12 @@ CrashOutcome run_slow_replay(std::uint64_t seed, std::uint32_t size) {
 CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third) {
   crash_campaign::Campaign campaign(seed, 3);
   campaign.run_confirmed_skip(third);
+  return campaign.finish();
+}
+
+CrashOutcome run_offline_skip(std::uint64_t seed, MissedRequests missed) {
+  crash_campaign::Campaign campaign(seed, 3);
+  campaign.run_offline_skip(missed);
   return campaign.finish();
 }
 

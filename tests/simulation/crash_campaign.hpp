@@ -48,6 +48,17 @@ enum class ThirdMember : std::uint8_t {
 /// change. No member may be fenced, unless `third` has kept the former results.
 [[nodiscard]] CrashOutcome run_confirmed_skip(std::uint64_t seed, ThirdMember third);
 
+/// The acknowledged requests that a member's journal lacks.
+enum class MissedRequests : std::uint8_t {
+  none,
+  after_its_log,
+  within_its_log,  ///< A later leader has replaced the end of that log.
+};
+
+/// Lets an acknowledged request crash in the next replay, and confirms its skip on a stopped member. The skip must
+/// commit only if that member could list every request whose result may change.
+[[nodiscard]] CrashOutcome run_offline_skip(std::uint64_t seed, MissedRequests missed);
+
 /// Kills one of three members, on which no handler would crash, and then sends two crashing requests. The others must
 /// skip the first by themselves. The member returns at any time during the second.
 [[nodiscard]] CrashOutcome run_absent_member(std::uint64_t seed);

@@ -38,6 +38,16 @@ TEST_CASE("the hashes from before a confirmed skip fence no member that has the 
   }
 }
 
+TEST_CASE("a confirmation on a stopped member lapses if its journal lacks an acknowledged request") {
+  using enum MissedRequests;
+  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 3); ++seed) {
+    for (const MissedRequests missed : {none, after_its_log, within_its_log}) {
+      const CrashOutcome outcome = run_offline_skip(seed, missed);
+      CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ", missed requests ", missed, ": ", outcome.trace);
+    }
+  }
+}
+
 TEST_CASE("a member that was down before a crash neither halts the cluster, nor executes what it skips") {
   for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 8); ++seed) {
     const CrashOutcome outcome = run_absent_member(seed);

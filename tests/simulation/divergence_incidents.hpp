@@ -208,6 +208,9 @@ class DivergenceIncidents {
     if (unfenced && unfenced->doubted) confirm(unfenced->doubted->range);
     // This replay may happen to reproduce the hashes.
     if (!unfenced) REQUIRE_MESSAGE(unfenced.error().message.contains("nothing to unfence"), unfenced.error().message);
+    futile_commands_ = unfenced ? 0 : futile_commands_ + 1;
+    if (futile_commands_ == 100)
+      members_.oracle().report_violation(invariant::convergence, "the node cannot start, and has nothing to unfence");
 
     members_.replace_disk(0, std::move(disk));
     members_.start(0);
@@ -237,7 +240,7 @@ class DivergenceIncidents {
     if (const auto started = command.start(*plan); !started) members_.trace("{}", started.error().message);
   }
 
-  /// The operator takes the side that a replay supports, and waits if a replay is not possible.
+  /// The operator takes the side that a replay supports. If no replay is possible, it takes the majority, or waits.
   bool accepts_source(const Unfencer& command, const UnfencePlan& plan) {
     const DisputeVerdict verdict = command.judge(*plan.dispute, {});
     if (!verdict.needs_choice) return true;
@@ -245,9 +248,9 @@ class DivergenceIncidents {
     // Only the application's author can judge a nondeterministic request.
     if (!victim_ || verdict.supported == 0U) return true;
     last_obstacle_ = join(verdict.failures, "; ");
-    if (!verdict.supported) return false;
+    if (!verdict.supported && !plan.dispute->is_outvoted) return false;
 
-    choice_ = plan.dispute->sides[*verdict.supported].front().node;
+    choice_ = plan.dispute->sides[verdict.supported.value_or(1)].front().node;
     members_.trace("the operator chooses node {}", choice_);
     if (plan.source.serves) std::ignore = command.fence_all(plan, plan.dispute->batch);
     return false;
@@ -338,6 +341,7 @@ class DivergenceIncidents {
   std::string last_obstacle_;
   bool has_commanded_ = false;
   bool is_replaying_offline_ = false;
+  int futile_commands_ = 0;                      // In a row.
   std::optional<std::uint64_t> save_after_;      // The hosted objects must be saved after this batch.
   std::optional<std::uint64_t> snapshot_after_;  // That save has happened by this batch.
 };

@@ -281,9 +281,10 @@ class Site {
 
   /// Returns the name of an incident that has not ended yet, or an empty string.
   [[nodiscard]] std::string unfinished() {
-    if (!finish_maintenance()) return "a membership change or shutdown";
+    const bool is_maintained = finish_maintenance();
     if (!divergences_.is_finished()) return "a divergence: " + divergences_.last_obstacle();
     if (crashes_.is_active()) return "a halt";
+    if (!is_maintained) return "a membership change or shutdown";
     return upgrades_.is_finished() ? "" : "an upgrade: " + upgrades_.last_error();
   }
 
@@ -569,6 +570,60 @@ std::string names_of(const Features& has) {
   return names;
 }
 
+/// The scenarios that a run of 100 seeds or more must reach.
+constexpr std::array required_counts{"full_links",
+                                     "skips",
+                                     "held_events",
+                                     "limited",
+                                     "watched_results",
+                                     "fetch_steps",
+                                     "lazily_loaded_actors",
+                                     "lossless_resumptions",
+                                     "breaks",
+                                     "witnessed_divergences",
+                                     "unwitnessed_divergences",
+                                     "requested_skips",
+                                     "skips_with_breaks",
+                                     "rejoining_members",
+                                     "kept_states",
+                                     "replayed_backups",
+                                     "forwarded_replies",
+                                     "disputes",
+                                     "bits_flipped_on_leaders",
+                                     "bits_flipped_on_followers",
+                                     "kills_in_trial",
+                                     "kills_in_catch_up",
+                                     "kills_in_pause",
+                                     "kills_in_switch",
+                                     "kills_among_waiting_actors",
+                                     "upgrades_of_waiting_actors",
+                                     "upgraded_offices",
+                                     "actors_kept_in_pause",
+                                     "actors_migrated_in_pause",
+                                     "denied_requests",
+                                     "denied_watches",
+                                     "evicted_connections",
+                                     "evicted_sessions",
+                                     "denied_requests_under_faults",
+                                     "denied_watches_under_faults",
+                                     "evicted_connections_under_faults",
+                                     "modest_replies",
+                                     "admitted_users",
+                                     "rejected_users",
+                                     "disconnected_users",
+                                     "compacted_offices",
+                                     "compacted_links",
+                                     "tallies_saved",
+                                     "tallies_undone",
+                                     "tallies_in_traps",
+                                     "tallies_in_failed_transactions",
+                                     "tallies_in_linked_calls",
+                                     "tallies_compacted",
+                                     "tallies_loaded_after_faults",
+                                     "tallies_loaded_lazily",
+                                     "tallies_upgraded",
+                                     "spent_budgets"};
+
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
 TEST_CASE("the guarantees hold when features meet") {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
@@ -578,12 +633,13 @@ TEST_CASE("the guarantees hold when features meet") {
   if (!require_signed_tokens()) report_skip("lockstep was built without libjose, so no seed uses signed tokens");
 
   Coverage coverage;
-  for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
+  const auto check_seed = [&](std::uint64_t seed) {
     const Features has = features_of(seed);
     INFO("LOCKSTEP_SEED=", seed, " with", names_of(has));
     const std::string violation = run_seed(seed, has, coverage);
     CHECK_MESSAGE(violation.empty(), violation);
-  }
+  };
+  for (std::uint64_t seed = first; seed != first + seeds; ++seed) check_seed(seed);
 
   Totals& totals = coverage.totals;
   const Overlaps::Pair rarest = coverage.overlaps.rarest();
@@ -591,70 +647,26 @@ TEST_CASE("the guarantees hold when features meet") {
   if (seeds < 100) return;
   CHECK(rarest.seeds >= seeds / 100);
   CHECK(totals["answers"] > 100 * seeds);
-  for (const char* count : {"full_links",
-                            "skips",
-                            "held_events",
-                            "limited",
-                            "watched_results",
-                            "fetch_steps",
-                            "lazily_loaded_actors",
-                            "lossless_resumptions",
-                            "breaks",
-                            "witnessed_divergences",
-                            "unwitnessed_divergences",
-                            "requested_skips",
-                            "skips_with_breaks",
-                            "rejoining_members",
-                            "kept_states",
-                            "replayed_backups",
-                            "forwarded_replies",
-                            "disputes",
-                            "bits_flipped_on_leaders",
-                            "bits_flipped_on_followers",
-                            "kills_in_trial",
-                            "kills_in_catch_up",
-                            "kills_in_pause",
-                            "kills_in_switch",
-                            "kills_among_waiting_actors",
-                            "upgrades_of_waiting_actors",
-                            "upgraded_offices",
-                            "actors_kept_in_pause",
-                            "actors_migrated_in_pause",
-                            "denied_requests",
-                            "denied_watches",
-                            "evicted_connections",
-                            "evicted_sessions",
-                            "denied_requests_under_faults",
-                            "denied_watches_under_faults",
-                            "evicted_connections_under_faults",
-                            "modest_replies",
-                            "admitted_users",
-                            "rejected_users",
-                            "disconnected_users",
-                            "compacted_offices",
-                            "compacted_links",
-                            "tallies_saved",
-                            "tallies_undone",
-                            "tallies_in_traps",
-                            "tallies_in_failed_transactions",
-                            "tallies_in_linked_calls",
-                            "tallies_compacted",
-                            "tallies_loaded_after_faults",
-                            "tallies_loaded_lazily",
-                            "tallies_upgraded",
-                            "spent_budgets"})
-    CHECK_MESSAGE(totals[count] > 0, std::string(count));
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
+
+  // Some scenarios occur only once or twice in 100 seeds, so further seeds look for those that are missing.
+  const auto has_occurred = [&](const char* count) { return totals[count] > 0; };
+  for (std::uint64_t more = 0; more != 300 && !std::ranges::all_of(required_counts, has_occurred); ++more)
+    check_seed(first + seeds + more);
+  for (const char* count : required_counts) CHECK_MESSAGE(has_occurred(count), std::string(count));
 }
 
 const Features skips_amid_faults = Features().set(confirmed_skips).set(kills).set(network_faults);
 
 TEST_CASE("after a confirmed skip, only the results in its break change, and each journal replays to its hashes") {
-  const std::uint64_t first = from_environment("LOCKSTEP_SEED", 201);
+  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
+  const std::uint64_t first = one != 0 ? one : 201;
+  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 15);
+
   Coverage coverage;
-  for (std::uint64_t seed = first; seed != first + (first == 201 ? 15 : 1); ++seed)
+  for (std::uint64_t seed = first; seed != first + seeds; ++seed)
     CHECK_MESSAGE(run_seed(seed, skips_amid_faults, coverage) == "", "LOCKSTEP_SEED=", seed);
-  if (first == 201) CHECK(coverage.totals["skips_with_breaks"] > 0);
+  if (one == 0) CHECK(coverage.totals["skips_with_breaks"] > 0);
 }
 
 TEST_CASE("the break of a skip includes an earlier break that covers its batch") {
@@ -757,7 +769,7 @@ TEST_CASE("a learner that outlives a loss is replaced") {
 }
 
 TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
-  require_scenario(41, [](std::uint64_t seed) {
+  require_scenario(1789, [](std::uint64_t seed) {
     Coverage coverage;
     CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(hosted_objects), coverage) == "");
     return coverage.totals["rebuilt_digests"] != 0;

@@ -5,7 +5,7 @@
 #     micromamba create -f environment.yml
 #     micromamba activate lockstep
 #
-# conda and mamba read the same file. It has the groups build, ccache, npm, test and gdb of packages.list,
+# conda and mamba read the same file. It has the groups build, ccache, test and gdb of packages.list,
 # without the optional wslay (WebSocket) and libjose (signed tokens), which conda-forge lacks.
 name: lockstep
 channels:
@@ -15,11 +15,11 @@ dependencies:
   # The toolchain. The sysroot has the oldest supported glibc.
   - binutils
   - ccache
-  - gcc
-  - gxx
+  - gcc>=16
+  - gxx>=16
   - meson
   - ninja
-  - nodejs
+  - nodejs>=26
   - pkg-config
   - python
   - sysroot_linux-64=2.34

@@ -8,6 +8,9 @@ project('lockstep', 'cpp',
     'libdir=lib'])  # Meson may otherwise choose lib64, which CMake does not search on Debian.
 
 cpp = meson.get_compiler('cpp')
+if cpp.get_define('_GLIBCXX_RELEASE', prefix: '#include <version>').version_compare('<16')
+  error('lockstep needs g++ 16 or newer, or clang with the libstdc++ of that version; set CXX, or build with ./dev')
+endif
 add_project_arguments('-std=c++23', language: 'cpp')
 add_project_arguments(cpp.get_supported_arguments('-ffp-contract=off', '-fno-fast-math', '-fsigned-char',
   '-fno-omit-frame-pointer', '-momit-leaf-frame-pointer'), language: 'cpp')

@@ -3,7 +3,7 @@
 # ./dev bench: builds optimized benchmarks in build/bench and runs them sequentially.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
-PATH=/usr/bin:/bin:/usr/sbin:/sbin:$PATH
+PATH=$PWD/build/toolchain/bin:/usr/bin:/bin:/usr/sbin:/sbin:$PATH
 export PYTHONPATH=$PWD/bench/support:$PWD/tests/harness
 
 die() { printf 'dev bench: %s\n' "$*" >&2; exit 1; }

@@ -24,7 +24,8 @@ if not meson.is_subproject()
     include_directories: [c_client_include, '../actors', 'cpp/include'],
     dependencies: [base_deps, openssl_dep, flatbuffers_dep.partial_dependency(includes: true, compile_args: true)],
     # Without nodelete, dlclose() could remove the code of a thread that is resolving a name.
-    link_args: ['-Wl,--version-script=' + exports, '-Wl,-z,nodelete'], link_depends: 'c/exports.map',
+    # A program in another language may have loaded an older libstdc++.
+    link_args: ['-Wl,--version-script=' + exports, '-Wl,-z,nodelete', '-static-libstdc++'], link_depends: 'c/exports.map',
     cpp_args: '-fno-semantic-interposition', soversion: '0', install: true)
   c_client_dep = declare_dependency(link_with: c_client_lib, include_directories: c_client_include)
   install_headers('c/include/lockstep/client.h', subdir: 'lockstep')

@@ -56,7 +56,7 @@ NEEDS = {
     "mypy": "typed_python",
     "nginx-light python3-websockets": "websocket",
     "node-redis redis-server": "redis",
-    "nodejs": "identity_providers redis",
+    "node": "identity_providers redis",
     "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
@@ -78,7 +78,9 @@ NEEDS = {
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",
 }
 PREPARED_BY_DEV = {
+    "cmake",
     "console",  # A build with the web console and lockstep-client.js.
+    "node",
     "oidc",  # The npm packages in build/oidc.
     "typescript",  # Node.js, npm and the packages in build/npm.
 }

@@ -47,7 +47,7 @@ NEEDED_BY = {
     "includes": "tools/lint/*",  # Also each header whose includes have changed.
     "vm": "runtime/io/* server/host/* deploy/* tools/install/* tests/vm/*",
     "kubernetes": "deploy/container/* deploy/kubernetes/* deploy/README.md tests/kubernetes/*",
-    "fresh": "packages.list",
+    "fresh": "packages.list tools/install/toolchain.sh",
 }
 
 

@@ -4,23 +4,63 @@
 import json
 import os
 import re
+import shutil
 from pathlib import Path
+
+import pytest
 
 from meson_tests import NEEDS, PREPARED_BY_DEV
 from node import capture, run
 from programs import root
 
 
-def test_an_old_compiler_is_named_before_any_work(work):
-    os.mkdir("bin")
-    for name, version in {"g++": "g++ (Ubuntu 11.4.0-1ubuntu1~22.04) 11.4.0", "meson": "1.10.0"}.items():
-        Path("bin", name).write_text(f"#!/bin/sh\necho '{version}'\n")
-        Path("bin", name).chmod(0o755)
+def write_scripts(directory, scripts):
+    os.makedirs(directory, exist_ok=True)
+    for name, script in scripts.items():
+        Path(directory, name).write_text(f"#!/bin/sh\n{script}\n")
+        Path(directory, name).chmod(0o755)
+
+
+def link_toolchain(work, *tools, status=0):
+    """Runs toolchain.sh with only the basic commands and those in the directory `host`. Returns its messages."""
+    os.makedirs("basic", exist_ok=True)
+    for name in "bash chmod dirname grep ln mkdir realpath rm sed sort uname".split():
+        if not os.path.exists(f"basic/{name}"):
+            os.symlink(shutil.which(name), f"basic/{name}")
+
+    environment = f"PATH={work}/host:{work}/basic", f"XDG_DATA_HOME={work}/data"
+    return capture("env", *environment, f"{root}/tools/install/toolchain.sh", "links", *tools, status=status).stderr
+
+
+def test_an_old_package_is_named_before_any_work(work):
+    write_scripts("bin", {"g++": "echo 16.1.0", "meson": "echo 0.61.2"})
     run("cp", f"{root}/dev", f"{root}/packages.list", ".")
     errors = capture("env", f"CONDA_PREFIX={work}", "./dev", "demo", status=1).stderr
-    assert "g++ is 11.4.0, but lockstep needs 12" in errors and "environment.yml" in errors
-    assert "meson is" not in errors
+    assert "meson is 0.61.2, but lockstep needs 1.0.1" in errors and "environment.yml" in errors
+    assert "ninja" not in errors
     assert not os.path.exists("build")
+
+
+@pytest.mark.parametrize(
+    "tool, version, oldest", [("g++", "15.2.0", "16"), ("cmake", "4.3.9", "4.4"), ("node", "v24.1.0", "26")]
+)
+def test_an_old_tool_is_named(work, tool, version, oldest):
+    write_scripts("host", {tool: f"echo {version}"})
+    errors = link_toolchain(work, tool, status=1)
+    assert f"{tool} is {version.lstrip('v')}, but lockstep needs {oldest} or newer" in errors and "micromamba" in errors
+    assert not os.path.exists("links")
+
+
+def test_a_tool_comes_from_conda_forge_only_while_the_host_has_no_new_one(work):
+    install = 'mkdir -p "$5/bin"; printf "#!/bin/sh\\necho 4.4.4" >"$5/bin/cmake"; chmod +x "$5/bin/cmake"'
+    write_scripts("host", {"micromamba": install})
+    assert "installing cmake>=4.4 from conda-forge" in link_toolchain(work, "cmake")
+    assert link_toolchain(work, "cmake") == ""
+    assert run("links/bin/cmake") == "4.4.4\n"
+
+    write_scripts("host", {"cmake": "echo 4.10.0"})
+    assert link_toolchain(work, "cmake") == ""
+    assert run("links/bin/cmake") == "4.10.0\n"
 
 
 def test_each_archive_of_libraft_has_its_own_hash(work):

@@ -46,6 +46,10 @@ jobs:
     steps:
       # Without git, the checkout would not be a repository. Without zstd, the release workflow could not read the cache.
       - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git zstd
+      # ./dev installs GCC, CMake and Node.js with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: actions/checkout@v4
         with:
           persist-credentials: false

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Builds the Debian packages, and an image of the project template from each. It attaches the packages to the tag's
+# Builds the Debian packages, and an image of the project template on Debian 13. It attaches the packages to the tag's
 # release, which it creates as a draft if there is none. It stores the images as artifacts.
 name: Release
 
@@ -32,14 +32,21 @@ jobs:
           path: /tmp/ccache
           key: ccache-release-${{ matrix.debian }}-${{ github.sha }}
           restore-keys: ccache-debian:${{ matrix.debian }}-
+      # ./dev installs GCC and Node.js with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - name: Build the package, and create a project with it
         run: |
-          docker run --rm -v "$PWD:/src" -v /tmp/ccache:/ccache -e CCACHE_DIR=/ccache -w /src "$BASE" sh -ec '
+          docker run --rm -v "$PWD:/src" -v /tmp/ccache:/ccache -e CCACHE_DIR=/ccache -w /src \
+            -v "$(command -v micromamba):/usr/bin/micromamba" "$BASE" sh -ec '
+            apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates
             ./dev package
             apt-get install -q -y --no-install-recommends ./build/package/lockstep_*.deb
             lockstep new build/shop
             cp build/package/lockstep_*.deb build/shop'
       - name: Build the image
+        if: matrix.debian == 13
         run: |
           docker build -f deploy/container/Containerfile --build-arg BASE --build-arg NAME=shop -t "shop:$GITHUB_REF_NAME" build/shop
           docker run --rm "shop:$GITHUB_REF_NAME" --version

@@ -21,17 +21,15 @@
 ///
 /// A list that omits a field does not compile. A list in the wrong order, or with a call that computes its result,
 /// stops the program before main().
-#define LOCKSTEP_FIELDS(Type, ...)                                                                  \
-  template <>                                                                                       \
-  struct lockstep::detail::DeclaredFields<Type> {                                                   \
-    static constexpr const char* texts[] = {LOCKSTEP_EACH(LOCKSTEP_FIELD_TEXT, __VA_ARGS__)};       \
-    static auto read(auto& object, const auto& use) {                                               \
-      return use(LOCKSTEP_EACH(LOCKSTEP_FIELD_VALUE, __VA_ARGS__));                                 \
-    }                                                                                               \
-  };                                                                                                \
-  template <>                                                                                       \
-  inline const lockstep::detail::DeclarationCheck<Type> lockstep::detail::declaration_check<Type> { \
-    #Type                                                                                           \
+#define LOCKSTEP_FIELDS(Type, ...)                                                                                    \
+  template <>                                                                                                         \
+  struct lockstep::detail::DeclaredFields<Type> {                                                                     \
+    static constexpr const char* texts[] = {LOCKSTEP_EACH(LOCKSTEP_FIELD_TEXT, __VA_ARGS__)};                         \
+    static auto read(auto& object, const auto& use) { return use(LOCKSTEP_EACH(LOCKSTEP_FIELD_VALUE, __VA_ARGS__)); } \
+  };                                                                                                                  \
+  template <>                                                                                                         \
+  inline const lockstep::detail::DeclarationCheck<Type> lockstep::detail::declaration_check<Type> {                   \
+    #Type                                                                                                             \
   }
 
 // LOCKSTEP_EACH(f, a, b) is `f(a), f(b)`, for at least max_fields arguments. See David Mazieres, "Recursive macros with

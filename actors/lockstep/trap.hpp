@@ -171,8 +171,7 @@ inline void clear_trap() noexcept {
 #ifdef __clang__
 [[clang::nomerge]]  // Each call keeps its own source line.
 #endif
-[[noreturn, gnu::cold]] inline void
-trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
+[[noreturn, gnu::cold]] inline void trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
   note_trap(kind, what, limit);
   throw TrapError{kind, what, limit};
 }

@@ -31,6 +31,14 @@ strip --strip-unneeded --remove-section=.comment --remove-section=.note $client
 chmod 644 $client
 strip --strip-debug --remove-section=.comment --enable-deterministic-archives $root/usr/lib/liblockstep.a
 
+# Debian's libstdc++ is older than the compiler. The tool and the applications load this copy instead.
+runtime=/usr/lib/lockstep
+install -m 644 "$(g++ -print-file-name=libstdc++.so)" $root$runtime/libstdc++.so.6
+strip --strip-unneeded --remove-section=.comment $root$runtime/libstdc++.so.6
+patchelf --remove-rpath $root$runtime/libstdc++.so.6 $client
+patchelf --set-rpath $runtime $root/usr/bin/lockstep
+sed -i "s|^Libs:|& -Wl,-rpath,$runtime|" $pc
+
 version=$(pkg-config --modversion $pc)
 [[ $(dpkg-parsechangelog -S Version) == "$version" ]] || die "$here/changelog does not start with version $version; add an entry"
 # shellcheck source=/dev/null
@@ -52,7 +60,7 @@ for library in $(pkg-config --print-requires $pc | cut -d ' ' -f 1); do
     die "the library $library is not from a Debian package; install its -dev package and build again"
   owners+=("${owner%%:*}")
 done
-dpkg-shlibdeps $root/usr/bin/lockstep $client
+dpkg-shlibdeps --ignore-missing-info $root/usr/bin/lockstep $client
 echo "liblockstep_client 0 lockstep (>= $version)" >$root/DEBIAN/shlibs
 echo 'activate-noawait ldconfig' >$root/DEBIAN/triggers
 dpkg-gencontrol -P$root "-Vpkgconfig:Depends=$(IFS=,; echo "${owners[*]}")"

@@ -390,7 +390,7 @@ class TableQuery final : public SqliteWriter {
       if (code != SQLITE_ROW)
         return fail(code == SQLITE_ERROR ? ErrorCode::usage : ErrorCode::io,
                     fmt::format("the query failed: {}", sqlite3_errmsg(database())));
-      for (int i = 0; TableCell & cell : row) cell = exact_sql::result_cell(sqlite3_column_value(statement, i++));
+      for (int i = 0; TableCell& cell : row) cell = exact_sql::result_cell(sqlite3_column_value(statement, i++));
       LOCKSTEP_TRY(result_.add(0, row));
     }
   }

@@ -26,10 +26,10 @@ class HolderRanking {
   /// Call once for each principal.
   void add(const Holding& holding) {
     if (holding.amount <= largest_.back().amount) return;
-    const auto place =
-        std::ranges::find_if(largest_, [&](const Holding& each) { return each.amount < holding.amount; });
-    std::shift_right(place, largest_.end(), 1);
-    *place = holding;
+
+    std::size_t place = largest_.size() - 1;
+    for (; place > 0 && largest_[place - 1].amount < holding.amount; --place) largest_[place] = largest_[place - 1];
+    largest_[place] = holding;
   }
   /// Returns the holdings in descending order.
   [[nodiscard]] std::span<const Holding> largest() const {

@@ -11,15 +11,19 @@ cd "$(dirname "$(readlink -f "$0")")/../.."
 cross=$build/aarch64
 probe=$cross/tests/determinism/replay_probe
 objects=() options=()
-mkdir -p "$(dirname "$probe")"
+compiler=aarch64-conda-linux-gnu-g++
+mkdir -p "$(dirname "$probe")" "$cross/include/lockstep/detail"
+
+# The probe links nothing from BUILD, so its libraries may have other versions.
+: >"$cross/include/lockstep/detail/library_versions.hpp"
 
 # unit NAME SOURCE...: compiles the sources as one translation unit, except tests and the code that needs libdw.
 unit() {
   echo "compiling $1 for aarch64"
   printf '#include "%s"\n' "${@:2}" | grep -v -e _test.cpp -e /symbolizer.cpp |
-    aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -fsigned-char -ffunction-sections -fdata-sections \
+    "$compiler" -x c++ -std=c++23 -O2 -ffp-contract=off -fsigned-char -ffunction-sections -fdata-sections \
       -Wno-psabi -Wno-subobject-linkage -DFMT_HEADER_ONLY -DFLATBUFFERS_LOCALE_INDEPENDENT=0 \
-      -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/actors" -I"$build/schemas" -I"$build/examples/bank" \
+      -I"$cross/include" -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/actors" -I"$build/schemas" -I"$build/examples/bank" \
       "${options[@]}" -idirafter /usr/include -c - -o "$cross/$1.o"
   objects+=("$cross/$1.o")
 }
@@ -39,8 +43,8 @@ link_probe() {
   local objects=("${objects[@]}")
   unit "$(basename "$1")" tests/determinism/replay_probe.cpp
   # Unused functions refer to sources that were not compiled, so the linker must discard them.
-  aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "${objects[@]}" -o "$1.aarch64"
-  printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$1"
+  "$compiler" -static-libstdc++ -static-libgcc -pthread -Wl,--gc-sections "${objects[@]}" -o "$1.aarch64"
+  printf '#!/bin/sh\nexec qemu-aarch64 -L %q "$0.aarch64" "$@"\n' "$("$compiler" -print-sysroot)" >"$1"
   chmod +x "$1"
 }
 

@@ -2,6 +2,7 @@
 """The paths of the programs that the tests run. They are in build/main, or in the directory that TEST_BUILD names."""
 
 import os
+import subprocess
 from pathlib import Path
 
 root = Path(__file__).resolve().parents[2]
@@ -51,3 +52,8 @@ def sdk_prefix():
     """Returns the prefix of the installed SDK, which the tests share. It is not the configured prefix, so the tests also
     check that an installation can be moved."""
     return next((build / "tests/programs/sdk").rglob("bin/lockstep")).parent.parent
+
+
+def find_libstdcxx():
+    """Returns the path of the libstdc++ that the programs need, which is newer than Debian's."""
+    return subprocess.check_output([*compiler.split(), "-print-file-name=libstdc++.so"], text=True).strip()

@@ -8,14 +8,14 @@ mkdir -p images
 
 base=$(buildah from scratch)
 buildah add --quiet "$base" "$1" /
-buildah commit --quiet "$base" docker.io/library/debian:12-slim
+buildah commit --quiet "$base" docker.io/library/debian:13-slim
 
 sandbox=$(buildah from scratch)
 buildah add --quiet "$sandbox" /usr/bin/catatonit /
 buildah config --entrypoint '["/catatonit", "-P"]' "$sandbox"
 buildah commit --quiet "$sandbox" docker-archive:images/sandbox.tar:localhost/sandbox:1
 
-previous=debian:12-slim
+previous=debian:13-slim
 for release in 1 2 3; do
   buildah build --quiet --layers --pull-never --tag docker.io/library/bank:$release \
     --build-arg NAME=bank --build-arg RELEASE=$release --build-arg PREVIOUS=$previous context

@@ -24,7 +24,7 @@ from pathlib import Path
 import pytest
 
 from node import capture, run, wait_until
-from programs import build, lockstep, root
+from programs import build, find_libstdcxx, lockstep, root
 from support import readme_commands
 
 here = Path(__file__).parent
@@ -202,13 +202,23 @@ def write_context(context):
     (context / "shlibs/debian/control").touch()
     (context / "usr/share/licenses/lockstep").mkdir(parents=True)
     run("install", "-D", "--strip", lockstep, f"{context}/usr/bin/lockstep")
+    run("install", "-D", "--strip", find_libstdcxx(), f"{context}/usr/lib/lockstep/libstdc++.so.6")
     for number, program in enumerate(releases, 1):
         run("install", "--strip", program, f"{context}/bank-{number}")
-    run("env", "-C", f"{context}/shlibs", "dpkg-shlibdeps", "-Tsubstvars", releases[0], lockstep)
+    run(
+        "env",
+        "-C",
+        f"{context}/shlibs",
+        "dpkg-shlibdeps",
+        "--ignore-missing-info",
+        "-Tsubstvars",
+        releases[0],
+        lockstep,
+    )
 
     stage = "FROM scratch AS build\nCOPY shlibs /shlibs\nCOPY usr /usr\nARG RELEASE\nCOPY bank-$RELEASE /build/bank\n\n"
     shipped = (root / "deploy/container/Containerfile").read_text()
-    (context / "Containerfile").write_text(re.sub(r"(?s)FROM \$BASE AS build.*?\n\n", lambda _: stage, shipped))
+    (context / "Containerfile").write_text(re.sub(r"(?s)FROM \$BUILDER AS build.*?\n\n", lambda _: stage, shipped))
 
 
 def create_volumes(cluster):

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from node import run
-from programs import bank, bank_client, build, ledgers, lockstep, root
+from programs import bank, bank_client, build, find_libstdcxx, ledgers, lockstep, root
 
 images = root / "build/vm"
 unit_tests = [f"{build}/tests/{name}_test" for name in ("runtime", "seccomp", "threads")]
@@ -36,6 +36,8 @@ def run_guest(name, kernel, cpus, programs, script):
         shutil.copytree(root / folder, f"files/{folder}")
     for program in programs:
         run("install", "-D", "--strip", program, f"files/build/main/{Path(program).relative_to(build)}")
+    run("install", "--strip", find_libstdcxx(), "files/libstdc++.so.6")
+    script = f"cp libstdc++.so.6 /usr/local/lib\nldconfig\n{script}"
     # An emulated CPU is slow, and can pause for a second.
     settings = "LOCKSTEP_CLUSTER_ELECTION_MS=3000 TEST_TIMEOUT_S=600"
     Path("files/job").write_text(f"export {settings}\nuname -r\n{script}\necho job succeeded\n")

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# usage: fresh.sh SUITE MIRROR NPM_REGISTRY COMMAND... < SOURCES.tar
+# usage: fresh.sh SUITE MIRROR NPM_REGISTRY MICROMAMBA COMMAND... < SOURCES.tar
 # Implements ./dev fresh. Must run as root. An empty NPM_REGISTRY selects npm's default.
 set -euo pipefail
-suite=$1 mirror=$2 registry=$3
+suite=$1 mirror=$2 registry=$3 micromamba=$4
 
 # The script runs itself again in new mount and PID namespaces. All mounts and processes end with those namespaces,
 # so the chroot is a plain directory by the time it is deleted.
@@ -14,7 +14,7 @@ if [[ -z ${LOCKSTEP_CHROOT:-} ]]; then
   unshare --mount --pid --kill-child --mount-proc "$0" "$@"
   exit
 fi
-shift 3
+shift 4
 trap 'exit 130' INT TERM
 
 # The parent directory has mode 0700, which keeps other users away from the passwordless sudo inside.
@@ -25,6 +25,7 @@ if ! debootstrap --variant=minbase --include=sudo "$suite" "$root" "$mirror" </d
   exit 1
 fi
 cp /etc/hosts "$root/etc/"
+install "$micromamba" "$root/usr/bin/micromamba"
 apt-config dump Acquire::http Acquire::https >"$root/etc/apt/apt.conf.d/99host"
 echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/disposable"
 mount --bind "$root" "$root"
@@ -39,6 +40,7 @@ as_user() { chroot --userspec=user:user "$root" env -i HOME=/home/user USER=user
 if [[ -f /etc/ssl/certs/ca-certificates.crt ]]; then
   cp /etc/ssl/certs/ca-certificates.crt "$root/etc/host-authorities.crt"
   echo cafile=/etc/host-authorities.crt >>"$root/home/user/.npmrc"
+  echo 'ssl_verify: /etc/host-authorities.crt' >"$root/home/user/.mambarc"
 fi
 as_user mkdir /home/user/lockstep
 as_user tar -x -C /home/user/lockstep

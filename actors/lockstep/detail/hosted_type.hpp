@@ -369,7 +369,9 @@ struct HostedSearch {
 
   template <class Owner, class... Fields, std::size_t... Index>
   constexpr void add_fields([[maybe_unused]] std::uint32_t offset, TypeList<Fields...>, std::index_sequence<Index...>) {
-    (add<std::remove_cv_t<Fields>>(field_name<Owner, Index>, offset + std::uint32_t{field_offsets<Owner>[Index]}), ...);
+    (add<std::remove_cv_t<Fields>>(field_name<Owner, Index>,
+                                   offset + static_cast<std::uint32_t>(field_offsets<Owner>[Index])),
+     ...);
   }
 };
 

@@ -133,7 +133,9 @@ struct StreamSearch {
 
   template <class Owner, class... Fields, std::size_t... Index>
   constexpr void add_fields([[maybe_unused]] std::uint32_t offset, TypeList<Fields...>, std::index_sequence<Index...>) {
-    (add_field<Owner, Index, std::remove_cv_t<Fields>>(offset + std::uint32_t{field_offsets<Owner>[Index]}), ...);
+    (add_field<Owner, Index, std::remove_cv_t<Fields>>(offset +
+                                                       static_cast<std::uint32_t>(field_offsets<Owner>[Index])),
+     ...);
   }
 
   template <class Owner, std::size_t Index, class Field>

@@ -240,11 +240,13 @@ def test_a_shared_library_that_ends_the_program_traps_with_each_linker(work, pre
             run("./a.out")
 
 
-@pytest.fixture(params=[compiler, "clang++-19"])
+@pytest.fixture(params=[compiler, "clang++-22"])
 def each_compiler(request):
-    if not shutil.which(request.param.split()[0]):
+    if request.param == compiler:
+        return compiler.split()
+    if not shutil.which(request.param):
         pytest.skip(f"{request.param} is not installed")
-    return request.param.split()
+    return [request.param, run(f"{source}/tools/install/clang_options.sh").strip()]
 
 
 def test_the_sdk_leaves_the_macros_of_a_release_build_alone(work, pkg_config_path, each_compiler):
@@ -288,7 +290,7 @@ def test_ubsan_links_and_reports_in_one_command(work, pkg_config_path, each_comp
 def test_a_cmake_release_program_agrees_with_its_library_about_ndebug(work, prefix):
     (work / "risk.hpp").write_text("#ifndef NDEBUG\n#error NDEBUG is not defined\n#endif\n")
     (work / "main.cpp").write_text('#include "risk.hpp"\nint main() {}')
-    (work / "CMakeLists.txt").write_text("""cmake_minimum_required(VERSION 3.20)
+    (work / "CMakeLists.txt").write_text("""cmake_minimum_required(VERSION 4.4)
         project(firm CXX)
         find_package(lockstep REQUIRED)
         add_executable(app main.cpp)

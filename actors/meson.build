@@ -81,7 +81,4 @@ actors_tests = files(
   'src/state/state_view_test.cpp',
 )
 test_messages = custom_target('test_messages', input: 'testing/test_messages.fbs', kwargs: compile_schema)
-
-# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
-float_messages_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations',
-  sources: custom_target('float_messages', input: 'testing/float_messages.fbs', kwargs: compile_schema))
+float_messages = custom_target('float_messages', input: 'testing/float_messages.fbs', kwargs: compile_schema)

@@ -333,7 +333,7 @@ Result<void> Backup::read_chunks(const BackupObject& log, const std::string& pat
   std::vector<std::byte> pending;
   std::optional<JournalPosition> reached;
   const auto split = [&](std::span<const std::byte> part) -> Result<void> {
-    pending.insert(pending.end(), part.begin(), part.end());
+    pending.append_range(part);
     std::span<const std::byte> rest = pending;
     while (rest.size() >= sizeof(ChunkHeader)) {
       const std::size_t bytes = frame_at<ChunkHeader>(rest).bytes;

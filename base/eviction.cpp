@@ -79,7 +79,7 @@ std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders, std
   std::vector<SlotHolder> victims;
   while (!holders.empty()) {
     const std::vector<SlotHolder> chosen = victims_of_largest_source(holders);
-    victims.insert(victims.end(), chosen.begin(), chosen.end());
+    victims.append_range(chosen);
     if (victims.size() >= min_victims) break;
     std::erase_if(holders, [&](const SlotHolder& holder) {
       return std::ranges::binary_search(chosen, recency_of(holder), {}, recency_of);

@@ -2,11 +2,9 @@
 # The bulk hash is compiled once per vector width and selected at run time (digest_bulk.hpp).
 bulk_hash_libs = []
 if host_machine.cpu_family() == 'x86_64'
-  # g++ 12 warns about its own avx512fintrin.h.
-  intrinsics_args = cpp.get_supported_arguments('-Wno-uninitialized', '-Wno-maybe-uninitialized')
   foreach name, flag : {'avx2': '-mavx2', 'avx512': '-mavx512f'}
     bulk_hash_libs += static_library('lockstep_digest_' + name, 'digest_bulk.cpp',
-      cpp_args: [flag, '-funroll-loops', '-DLOCKSTEP_BULK_HASH=bulk_hash_' + name] + intrinsics_args,
+      cpp_args: [flag, '-funroll-loops', '-DLOCKSTEP_BULK_HASH=bulk_hash_' + name],
       dependencies: [root_dep, xxhash_dep])
   endforeach
 endif

@@ -41,7 +41,7 @@ HashSum image_sum(std::span<const std::byte> image) {
 
 Digest state_root(const Digest& genesis, std::span<const Digest> shards) {
   std::vector<Digest> all{genesis};
-  all.insert(all.end(), shards.begin(), shards.end());
+  all.append_range(shards);
   return xxh3_128(std::as_bytes(std::span(all)));
 }
 

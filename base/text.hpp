@@ -72,8 +72,7 @@ template <std::integral Number>
   return with_separators(count).append(" ").append(noun).append(count == 1 ? "" : plural);
 }
 
-/// Formats `project(item)` for each item, with `separator` between the results. Use this function instead of
-/// fmt::join(), which causes a false -Wstringop-overflow in g++ 12.
+/// Formats `project(item)` for each item, with `separator` between the results.
 template <class Range, class Project = std::identity>
 [[nodiscard]] std::string join(const Range& items, std::string_view separator, Project project = {}) {
   std::string text;

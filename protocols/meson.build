@@ -31,8 +31,7 @@ protocols_tests = files(
 )
 quotes_messages = custom_target(input: 'json/testing/quotes.fbs', kwargs: compile_schema)
 
-# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
-drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
+drawing_dep = declare_dependency(sources: [
   custom_target(input: 'json/testing/shapes.fbs', kwargs: compile_schema),
   custom_target(input: 'json/testing/drawing.fbs', depend_files: 'json/testing/shapes.fbs', kwargs: compile_schema),
 ])

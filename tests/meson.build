@@ -43,7 +43,7 @@ common_deps = [fakes_dep, lazy_fill_dep]
 unit_tests = {
   # The code that a serving node runs.
   'actors': ['node', [containers_tests, actors_tests],
-    [actors_dep, lazy_fill_dep, float_messages_dep, declare_dependency(sources: test_messages)]],
+    [actors_dep, lazy_fill_dep, declare_dependency(sources: [test_messages, float_messages])]],
   'base': ['node', [base_tests], [base_dep, lazy_fill_dep]],
   'consensus': ['node', [consensus_tests], [consensus_dep, common_deps]],
   'hostile': ['node', [hostile_tests], [hostile_dep, common_deps]],

@@ -41,7 +41,7 @@ std::uint32_t Context::remove_timers(std::uint32_t message_type) {
 }
 
 bool Context::may_send(std::uint32_t id) const {
-  return std::ranges::find(type_->sends, id) != type_->sends.end();
+  return std::ranges::contains(type_->sends, id);
 }
 
 const char* Context::actor_name() const {

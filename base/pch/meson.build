@@ -33,7 +33,7 @@ endif
 
 # Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
 # compiles it and the other targets include the result. A target that uses NAME_dep must have the options of NAME, or
-# g++ 14 rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
+# g++ rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
 headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'tool_pch': tool_code}
 header_args = {'pch': [], 'actor_pch': own_actor_args, 'cold_pch': cold_args, 'tool_pch': tool_args}
 if get_option('precompiled') and (get_option('b_staticpic') or not get_option('b_pch'))

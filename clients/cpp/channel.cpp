@@ -41,7 +41,7 @@ void NodeList::learn(std::string_view members) {
 }
 
 void NodeList::add(const NodeAddress& address) {
-  if (std::ranges::find(nodes_, address, &Node::address) != nodes_.end()) return;
+  if (std::ranges::contains(nodes_, address, &Node::address)) return;
   nodes_.push_back({address, HostResolver(address.host)});
   if (!is_local(address.host)) nodes_.back().resolver.refresh();
 }

@@ -124,7 +124,7 @@ class EngineGroup {
     for (const Append& append : update.appends) {
       const auto replace = [&](std::vector<Entry>& log) {
         log.resize(append.first_index - 1);
-        log.insert(log.end(), append.entries.begin(), append.entries.end());
+        log.append_range(append.entries);
       };
       replace(node.log);
       if (node.held) continue;

@@ -291,7 +291,7 @@ Result<std::vector<HashEntry>> read_hash_entries_from(Disk& disk, const std::str
 
 Result<bool> has_hash_log(Disk& disk, const std::string& directory) {
   const auto names = LOCKSTEP_TRY(disk.list(directory));
-  return std::ranges::find(names, hash_log_name) != names.end();
+  return std::ranges::contains(names, hash_log_name);
 }
 
 Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& directory, const ClusterId& cluster_id,

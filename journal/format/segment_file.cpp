@@ -43,7 +43,7 @@ Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64
   const std::string path = directory + "/" + name;
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   std::string kept = name + ".bad";
-  for (int copies = 1; std::ranges::find(names, kept) != names.end(); kept = fmt::format("{}.{}.bad", name, ++copies)) {
+  for (int copies = 1; std::ranges::contains(names, kept); kept = fmt::format("{}.{}.bad", name, ++copies)) {
     if (LOCKSTEP_TRY(same_content(disk, path, directory + "/" + kept))) return disk.sync_directory(directory);
   }
   // Use a temporary name so that a crash cannot leave a partial copy under the final name.

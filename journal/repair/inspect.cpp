@@ -132,7 +132,7 @@ void Inspection::add(SegmentInfo& info, const SegmentScan& scan) {
   if (info.first_index == 0) info.first_index = scan.first_index;
   if (scan.batches > 0) info.last_index = scan.position.index;
   info.sealed = scan.sealed;
-  info_.schema_ids.insert(info_.schema_ids.end(), scan.schema_ids.begin(), scan.schema_ids.end());
+  info_.schema_ids.append_range(scan.schema_ids);
   has_skips_ = has_skips_ || scan.has_skips;
   if (scan.finding) info_.findings.push_back(*scan.finding);
   if (intact_) info_.last = scan.position;
@@ -239,7 +239,7 @@ Result<JournalInfo> Inspection::run(const SnapshotValidator& validator) {
   std::ranges::move(
       check_preallocated_segments(std::move(defects_), known_.state, {last_used_id(), info_.last, unsealed_}),
       std::back_inserter(info_.findings));
-  if (std::ranges::find(info_.findings, TailClass::corrupt, &Finding::tail) == info_.findings.end())
+  if (!std::ranges::contains(info_.findings, TailClass::corrupt, &Finding::tail))
     std::ranges::copy(anchor_conflicts(known_.anchors, hard_state, info_.first_index, info_.last, directory_),
                       std::back_inserter(info_.findings));
   add_hash_log_findings();

@@ -338,7 +338,7 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   // The node does not discard a corrupt tail that may hold acknowledged batches. The operator has consented to that
   // loss (`accept_tail`), so truncate such a tail here. The node discards any other invalid tail by itself at its next
   // startup.
-  if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
+  if (!std::ranges::contains(info.findings, TailClass::ambiguous, &Finding::tail)) return report;
   std::vector<Finding> findings;
   const auto recovered =
       LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .accept_tail = true}, &findings));

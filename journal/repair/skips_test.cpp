@@ -218,7 +218,7 @@ TEST_CASE("skipping a message is rejected until the torn tail of the state hash 
   const std::vector<std::byte> corruption(sizeof(HashEntry), std::byte{0x33});
   const auto valid = disk.bytes("/j/hashlog");
   std::vector<std::byte> log(valid.begin(), valid.end());
-  log.insert(log.end(), corruption.begin(), corruption.end());
+  log.append_range(corruption);
   disk.put("/j/hashlog", log);
   check_error(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}), ErrorCode::incomplete);
   const auto identity = load_hard_state(disk, "/j").value();

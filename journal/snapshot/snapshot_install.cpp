@@ -71,7 +71,7 @@ Result<void> Install::apply() {
 Result<SnapshotHeader> Install::publish_snapshot() {
   const auto names = LOCKSTEP_TRY(disk_.list(directory_));
   const std::string named = path(snapshot_name(page_.index));
-  if (std::ranges::find(names, install_snapshot_name) != names.end())
+  if (std::ranges::contains(names, install_snapshot_name))
     LOCKSTEP_TRY(disk_.rename(path(install_snapshot_name), named));
   LOCKSTEP_TRY(disk_.sync_directory(directory_));
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, named));
@@ -152,7 +152,7 @@ Result<bool> apply_pending_install(Disk& disk, const std::string& directory) {
   const auto listing = disk.list(directory);
   if (!listing) return false;  // Recovery handles a missing directory.
   const auto has = [](const std::vector<std::string>& names, const char* name) {
-    return std::ranges::find(names, name) != names.end();
+    return std::ranges::contains(names, name);
   };
   if (!has(*listing, install_name) && !has(*listing, install_snapshot_name) && !has(*listing, temporary_name))
     return false;

@@ -66,8 +66,8 @@ void check_whole(MemoryDisk& disk, const Member& member) {
   const auto files = must(list_journal(disk, directory));
   CHECK(files.segments == std::vector<std::uint64_t>{state.oldest_segment_id});
   const auto names = disk.list(directory);
-  CHECK(std::ranges::find(*names, install_name) == names->end());
-  CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
+  CHECK(!std::ranges::contains(*names, install_name));
+  CHECK(!std::ranges::contains(*names, install_snapshot_name));
 }
 
 TEST_CASE("a member resumes from an installed snapshot and keeps its vote") {
@@ -84,7 +84,7 @@ TEST_CASE("startup discards a fetched snapshot and keeps the journal if commit_i
   Member member;
   CHECK(start(member.disk) == 60);
   const auto names = member.disk.list(directory);
-  CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
+  CHECK(!std::ranges::contains(*names, install_snapshot_name));
   CHECK_FALSE(apply_pending_install(member.disk, directory).value());
 }
 

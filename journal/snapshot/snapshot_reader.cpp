@@ -335,7 +335,7 @@ Result<bool> SnapshotVerifier::step() {
     state_.add_pages(page);
     if (check_) {
       image_.reserve(arena.image_bytes);
-      image_.insert(image_.end(), page.begin(), page.end());
+      image_.append_range(page);
     }
     read_ += bytes;
     if (state_.left_bytes() != 0) continue;

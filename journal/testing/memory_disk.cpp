@@ -440,7 +440,7 @@ std::span<const DiskCompletion> MemoryDisk::poll() {
 std::vector<MemoryDisk::FilePointer> MemoryDisk::files() const {
   std::vector<FilePointer> files;
   const auto add = [&](const FilePointer& file) {
-    if (file != nullptr && std::ranges::find(files, file) == files.end()) files.push_back(file);
+    if (file != nullptr && !std::ranges::contains(files, file)) files.push_back(file);
   };
   for (const auto& [path, file] : durable_names_) add(file);
   for (const NameChange& change : name_changes_) add(change.file);

@@ -47,7 +47,7 @@ class PageWriter {
       if (bytes_with_next_run() >= disk_block_bytes) LOCKSTEP_TRY(end_page());
       const auto taken = rest.first(std::min(rest.size(), disk_block_bytes - bytes_with_next_run()));
       rest = rest.subspan(taken.size());
-      data_.insert(data_.end(), taken.begin(), taken.end());
+      data_.append_range(taken);
       runs_.push_back({static_cast<std::uint16_t>(taken.size()), 0});
     } while (!rest.empty());
     runs_.back().padding_bytes = static_cast<std::uint16_t>(padding_bytes);

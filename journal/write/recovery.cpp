@@ -242,7 +242,7 @@ Result<void> Recovery::scan_all() {
     context.later_segment_has_blocks = i + 1 < used_;
     auto scan = LOCKSTEP_TRY(scan_segment(segment_, context));
     if (scan.finding) findings_.push_back(*scan.finding);
-    schema_ids_.insert(schema_ids_.end(), scan.schema_ids.begin(), scan.schema_ids.end());
+    schema_ids_.append_range(scan.schema_ids);
     has_skips_ = has_skips_ || scan.has_skips;
     starts_.push_back({files_.segments[i], scan.before.index + 1});
     const std::uint64_t sealed_bytes = scan.end_offset + (scan.sealed ? 0 : seal_block_bytes);
@@ -267,7 +267,7 @@ void Recovery::check_preallocated_segments() {
 /// Checks that the journal contains the batches that other files refer to: the snapshot's batch, and those recorded as
 /// durable. Does nothing if corruption was already found.
 void Recovery::check_anchors() {
-  if (std::ranges::find(findings_, TailClass::corrupt, &Finding::tail) != findings_.end()) return;
+  if (std::ranges::contains(findings_, TailClass::corrupt, &Finding::tail)) return;
   const std::uint64_t first = starts_.empty() ? 1 : starts_.front().first_index;
   std::ranges::copy(anchor_conflicts(known_.anchors, hard_state_.value(), first, position_, options_.directory),
                     std::back_inserter(findings_));

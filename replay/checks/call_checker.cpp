@@ -134,7 +134,7 @@ std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
       return std::nullopt;
     }
     if (is_origin) origin = &site;
-    backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
+    backtrace.append_range(site.lines);
     if (site.is_host || site.enters_hosted) break;
   }
   ForbiddenCall found = describe(explain_call(call));

@@ -77,7 +77,7 @@ cluster::LibmFingerprint sample_imported_libm() {
   // Every program links these libraries. The rest of lockstep imports no inexact function.
   constexpr std::string_view own_libraries[] = {"/libflatbuffers.", "/libsqlite3.", "/libtomlplusplus."};
   const std::vector<std::string_view> imports = imported_symbols(own_libraries);
-  const auto is_imported = [&](std::string_view name) { return std::ranges::find(imports, name) != imports.end(); };
+  const auto is_imported = [&](std::string_view name) { return std::ranges::contains(imports, name); };
   cluster::LibmFingerprint fingerprint;
   for (const auto& [signature, names] : inexact_functions) {
     for (const auto word : std::views::split(names, ' ')) {

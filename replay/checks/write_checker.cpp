@@ -26,7 +26,7 @@ std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset)
   std::vector<std::byte> image;
   while (image.size() < actor.arena->header().high_water_bytes) {
     const std::span<std::byte> piece = actor.arena->piece_at(image.size());
-    image.insert(image.end(), piece.begin(), piece.end());
+    image.append_range(piece);
   }
   try {
     const StateDescriptor descriptor = actor.type->describe();

@@ -122,7 +122,7 @@ Evidence::Evidence(std::uint64_t node, std::string description, std::span<const 
   std::size_t total = 0;
   for (const auto piece : pieces) total += piece.size();
   file_.reserve(total);
-  for (const auto piece : pieces) file_.insert(file_.end(), piece.begin(), piece.end());
+  for (const auto piece : pieces) file_.append_range(piece);
   reinterpret_cast<EvidenceHeader*>(file_.data())->checksum = xxh3_128(bytes().subspan(sizeof(Digest)));
   index_keys();
 }

@@ -125,9 +125,8 @@ void group_sources(HashVerdict& verdict) {
       ++known->second;
     }
   }
-  // Stable insertion sort. libstdc++'s stable_sort uses a feature deprecated in C++23.
-  for (std::size_t i = 1; i < groups.size(); ++i)
-    for (std::size_t j = i; j > 0 && groups[j].second > groups[j - 1].second; --j) std::swap(groups[j], groups[j - 1]);
+  std::ranges::stable_sort(groups, std::greater{}, &std::pair<Checkpoint, std::size_t>::second);
+
   verdict.group.clear();
   for (const auto& checkpoint : verdict.at) {
     if (!checkpoint) continue;

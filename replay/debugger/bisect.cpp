@@ -494,9 +494,7 @@ class Bisector {
     return values;
   }
 
-  void add(const ValueDifferences& values) {
-    found_.differences.insert(found_.differences.end(), values.begin(), values.end());
-  }
+  void add(const ValueDifferences& values) { found_.differences.append_range(values); }
 
   void add_state_differences(const DifferingHandler& handler, std::span<const std::byte> image) {
     const Address actor = address_of(handler.start());

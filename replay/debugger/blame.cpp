@@ -175,7 +175,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   [[gnu::noinline]] void compare_value(const ObservedDelivery& observed, std::span<const std::byte> effects) {
     std::vector<WrittenRange> places;
     std::vector<FieldChange> changes = tracker_.update(locate(image_), {image_, writes_}, &places);
-    changes.insert(changes.end(), hosted_changes_.begin(), hosted_changes_.end());
+    changes.append_range(hosted_changes_);
     hosted_changes_.clear();
     if (changes.empty()) return;
     const ObservedDelivery own =

@@ -193,8 +193,7 @@ void InvocationRecorder::keep_invoked_effects(Entry& entry, std::span<const std:
   const bool is_self = entry.delivery.sender == entry.delivery.target && !entry.delivery.is_upgrade();
   for (const EffectHeader& effect : Effects{effects}) {
     const std::span bytes(reinterpret_cast<const std::byte*>(&effect), effect.size());
-    if (!is_self || effect.kind != EffectKind::send)
-      entry.effects.insert(entry.effects.end(), bytes.begin(), bytes.end());
+    if (!is_self || effect.kind != EffectKind::send) entry.effects.append_range(bytes);
   }
 }
 

@@ -567,7 +567,7 @@ struct Implications {
         if (column != other_column || one.is_text != other.is_text || either.sets.size() == max_sets) continue;
         ValueSet& united = either.sets.emplace_back(column, one).second;
         united.values.insert(other.values.begin(), other.values.end());
-        united.ranges.insert(united.ranges.end(), other.ranges.begin(), other.ranges.end());
+        united.ranges.append_range(other.ranges);
       }
     }
     return either;

@@ -240,8 +240,8 @@ bool LogAppender::run(AppendAction& action) {
 
   // What a member stores because of a decision must not outlast the record.
   const auto& entries = action.append.entries;
-  const bool needs_sync = action.has_decision ||
-                          std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
+  const bool needs_sync =
+      action.has_decision || std::ranges::contains(entries, EntryKind::membership, &consensus::Entry::kind);
   placed_.push_back({action.append.ticket, action.append.first_index + entries.size() - 1, needs_sync});
   return true;
 }

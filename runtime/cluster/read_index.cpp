@@ -53,7 +53,7 @@ void ReadIndex::take_reply(consensus::NodeId voter, const TermBody& reply) {
 }
 
 bool ReadIndex::has_confirmed(consensus::NodeId voter) const {
-  return std::ranges::find(confirmed_by_, voter) != confirmed_by_.end();
+  return std::ranges::contains(confirmed_by_, voter);
 }
 
 bool ReadIndex::is_confirmed(const consensus::Membership& members) const {

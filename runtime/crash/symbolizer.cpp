@@ -33,7 +33,7 @@ const char* text_attribute(Dwarf_Die& entry, unsigned name) {
 }
 
 /// Extracts the qualified name from a mangled symbol, up to the first template argument. This is a fallback for symbols
-/// with C++20 constraints from clang 19, which the demangler of libstdc++ 12 rejects.
+/// that the demangler of libstdc++ rejects, such as some with clang's encoding of constraints.
 std::string leading_names(std::string_view symbol) {
   symbol.remove_prefix(std::min(symbol.find_first_not_of("_ZNKL"), symbol.size()));
   std::string name = symbol.starts_with("St") ? "std" : "";

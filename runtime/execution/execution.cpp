@@ -295,7 +295,7 @@ std::vector<Loss> Execution::losses() const {
   std::vector<Loss> all;
   for (const auto& each : executors_) {
     const std::vector<Loss> own = each->host().lost_messages().list();
-    all.insert(all.end(), own.begin(), own.end());
+    all.append_range(own);
   }
   return merge_losses(all);
 }

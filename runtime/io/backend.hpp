@@ -133,7 +133,7 @@ class EventQueue {
 
   /// Returns true if an undelivered event has this kind.
   [[nodiscard]] bool has(NetworkEventKind kind) const {
-    return std::ranges::find(gathered_, kind, &NetworkEvent::kind) != gathered_.end();
+    return std::ranges::contains(gathered_, kind, &NetworkEvent::kind);
   }
 
   void push(const NetworkEvent& event) { gathered_.push_back(event); }

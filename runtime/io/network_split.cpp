@@ -44,7 +44,7 @@ std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t ind
   for (const NetworkEvent& event : events) {
     if (event.kind == NetworkEventKind::accepted) [[unlikely]] {
       distribute_accepted(event);
-    } else if (std::ranges::find(second_connections_, event.connection) == second_connections_.end()) {
+    } else if (!std::ranges::contains(second_connections_, event.connection)) {
       first_.events_.push_back(event);
     } else {
       second_.events_.push_back(event);

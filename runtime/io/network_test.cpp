@@ -24,7 +24,7 @@ struct Echo {
     server.on_event = [this](const NetworkEvent& event) {
       Stream& stream = streams[event.connection];
       if (event.kind == NetworkEventKind::received) {
-        stream.waiting.insert(stream.waiting.end(), event.data.begin(), event.data.end());
+        stream.waiting.append_range(event.data);
       } else if (event.kind == NetworkEventKind::sent) {
         stream.sending.clear();
       } else if (event.kind == NetworkEventKind::closed) {
@@ -247,7 +247,7 @@ TEST_CASE("an outbound connection sends and receives") {
           connected = true;
           network.send(id, request);
         }
-        if (event.kind == NetworkEventKind::received) echoed.insert(echoed.end(), event.data.begin(), event.data.end());
+        if (event.kind == NetworkEventKind::received) echoed.append_range(event.data);
         if (event.kind == NetworkEventKind::closed) ended = true;
       }
       if (echoed.size() == request.size()) network.close(id);

@@ -90,7 +90,7 @@ TEST_CASE("WhenFull::drop drops whole records and counts them") {
   const auto append = [&](std::uint64_t number) {
     const Bytes one = record(0, number);
     const Append outcome = log->producer(0).append(one);
-    if (outcome == Append::taken) expected.insert(expected.end(), one.begin(), one.end());
+    if (outcome == Append::taken) expected.append_range(one);
     if (outcome == Append::dropped) ++dropped;
   };
   append(0);

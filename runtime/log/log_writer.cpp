@@ -117,7 +117,7 @@ std::uint64_t UringLogWriter::written_end() const {
 }
 
 Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_t busy_threads) {
-  if (std::ranges::find(allowed, cpu) == allowed.end())
+  if (!std::ranges::contains(allowed, cpu))
     return fail(ErrorCode::usage,
                 fmt::format("sqpoll_cpu {}: this process may not use that CPU; choose one in its affinity mask", cpu));
   if (allowed.size() > busy_threads) return {};

@@ -175,7 +175,7 @@ TEST_CASE("a record larger than the write buffer is written intact") {
     append_records(*log, 0, 1);
     CHECK(log->producer(0).append(long_record) == RecordLog::Append::taken);
     REQUIRE(log->close());
-    expected.insert(expected.end(), long_record.begin(), long_record.end());
+    expected.append_range(long_record);
     CHECK(content(options.path) == expected);
   });
 }

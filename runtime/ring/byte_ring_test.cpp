@@ -102,7 +102,7 @@ TEST_CASE("small byte rings match a deque under random operations") {
         }
         case 2:
           ring.publish();
-          published.insert(published.end(), claimed.begin(), claimed.end());
+          published.append_range(claimed);
           claimed.clear();
           break;
         case 3:

@@ -155,7 +155,7 @@ Result<void> MemorySnapshot::write(std::uint64_t offset, std::span<const std::by
     LOCKSTEP_TRY(flush());
     buffer_offset_ = offset;
   }
-  buffer_.insert(buffer_.end(), bytes.begin(), bytes.end());
+  buffer_.append_range(bytes);
   return {};
 }
 

@@ -79,7 +79,7 @@ Result<RemoteBundle> fetch_bundle(const AdminAddress& at) {
     const std::string part = LOCKSTEP_TRY(admin_get(at, path, timeout_ms));
     if (part.empty()) return invalid();
     const auto received = std::as_bytes(std::span(part));
-    bytes.insert(bytes.end(), received.begin(), received.end());
+    bytes.append_range(received);
   }
   Evidence evidence = LOCKSTEP_TRY(Evidence::decode(std::move(bytes)));
   return RemoteBundle{std::move(hashes), std::move(evidence)};

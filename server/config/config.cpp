@@ -478,7 +478,7 @@ std::vector<TrustedIssuer> issuers_of(const NodeConfig& config) {
   const TokenRules rules{config.token_issuer, config.token_audience, config.token_principal_claim,
                          config.token_audience_claim};
   if (!config.jwks.empty() || rules != TokenRules{}) all.push_back({config.jwks, rules});
-  all.insert(all.end(), config.issuers.begin(), config.issuers.end());
+  all.append_range(config.issuers);
   return all;
 }
 

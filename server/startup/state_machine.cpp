@@ -843,7 +843,7 @@ Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
   if (!hashes) return {};
   const std::uint64_t last = hashes->batch;
   const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
-  if (std::ranges::find(saved, last) != saved.end()) return {};
+  if (std::ranges::contains(saved, last)) return {};
   LOCKSTEP_TRY(save_state(*hashes));
 
   // No start would choose an earlier snapshot that the hard state does not list, so such files must not accumulate.

@@ -204,7 +204,7 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
                             record.to.release));
   record.new_root = LOCKSTEP_TRY(measure_upgrade(upgrade, application, config, task, old));
   const std::vector<std::string> warnings = LOCKSTEP_TRY(try_migrated_state(old, application, record.to, plan));
-  plan.warnings.insert(plan.warnings.end(), warnings.begin(), warnings.end());
+  plan.warnings.append_range(warnings);
   record.reason = plan.text();
   if (!task.is_from_old_node) return UpgradeMessage{{.step = UpgradeStep::rehearsed}, record};
   StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));

@@ -39,7 +39,7 @@ class OfflineUpgrader {
     if (needs_trial_ && options_.run_trial) {
       const TrialReport trial = LOCKSTEP_TRY(options_.run_trial(frozen.path(), record_.to));
       trial_root_ = trial.root;
-      result_.warnings.insert(result_.warnings.end(), trial.warnings.begin(), trial.warnings.end());
+      result_.warnings.append_range(trial.warnings);
     }
     if (options_.dry_run) {
       LOCKSTEP_TRY(migrate(frozen, nullptr));

@@ -320,8 +320,7 @@ void repeat_last_steps(std::vector<Step>& steps, Random& random) {
   const std::size_t count = std::min<std::size_t>(2 + random.below(random.one_of({1U, 8U, 30U})), steps.size());
   const std::vector<Step> last(steps.end() - static_cast<std::ptrdiff_t>(count), steps.end());
   const std::size_t copies = random.one_of({1U, 1U, 1U, 2U, 2U, 5U, 5U, 40U});
-  for (std::size_t i = 0; i < copies && i * count < max_added_steps; ++i)
-    steps.insert(steps.end(), last.begin(), last.end());
+  for (std::size_t i = 0; i < copies && i * count < max_added_steps; ++i) steps.append_range(last);
 }
 
 /// Removes the requests that have changed nothing, except the last few, which may have caused the feature.
@@ -478,8 +477,7 @@ class Search {
     report_.runs += 1;
     report_.requests += scenario.requests() - result.saved_requests;
     report_.abandoned_runs += result.is_abandoned ? 1 : 0;
-    report_.is_instrumented |=
-        std::ranges::find(result.features, Feature::Kind::edge, &Feature::kind) != result.features.end();
+    report_.is_instrumented |= std::ranges::contains(result.features, Feature::Kind::edge, &Feature::kind);
     for (const Tally& tally : result.tallies) report_.tallies[tally.key] += tally.count;
     for (const InvariantCount& count : result.invariants) report_.invariants[count.name] += count.checks;
     for (const auto& [name, is_used] : {std::pair("shared batches", joined_requests(scenario) != 0),

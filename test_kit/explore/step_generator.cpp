@@ -297,8 +297,8 @@ bool StepGenerator::learn_state(std::optional<std::size_t> request, const StateR
   const StateRows::Change change = memory_.rows.update(observation, features);
   if (!request || !change.has_changed) return change.has_changed;
   Attempt& attempt = attempts_[*request];
-  attempt.changed_rows.insert(attempt.changed_rows.end(), change.rows.begin(), change.rows.end());
-  attempt.increments.insert(attempt.increments.end(), change.increments.begin(), change.increments.end());
+  attempt.changed_rows.append_range(change.rows);
+  attempt.increments.append_range(change.increments);
   const bool had_effect = std::exchange(attempt.has_effect, true);
   if (!had_effect) note_if_successful(attempt);
   return true;

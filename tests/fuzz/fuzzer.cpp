@@ -62,7 +62,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t siz
   const std::size_t start = (hash >> 16U) % size;
   const auto part = input.subspan(start, std::min<std::size_t>(size - start, 1 + (hash >> 48U) % 16));
   std::vector stretched(bytes, bytes + start);
-  while (stretched.size() < stretched_bytes) stretched.insert(stretched.end(), part.begin(), part.end());
+  while (stretched.size() < stretched_bytes) stretched.append_range(part);
   stretched.insert(stretched.end(), bytes + start, bytes + size);
   run_within_limits(stretched);
   return 0;

@@ -38,7 +38,7 @@ class WatchedEngine final : public consensus::testing::ForwardingEngine {
         log_.clear();
       }
       log_.resize(append.first_index - first_);
-      log_.insert(log_.end(), append.entries.begin(), append.entries.end());
+      log_.append_range(append.entries);
     }
   }
   void adjust(consensus::Status& status) override {

@@ -152,7 +152,7 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
 void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   std::vector<KnownMember> missing;
   for (const KnownMember& known : authority.members)
-    if (std::ranges::find(summary.rows, known.node, &ClusterRow::node) == summary.rows.end()) missing.push_back(known);
+    if (!std::ranges::contains(summary.rows, known.node, &ClusterRow::node)) missing.push_back(known);
   const auto is_unreachable = [](const ClusterRow& row) { return row.error && row.node == 0; };
   if (missing.size() == 1 && std::ranges::count_if(summary.rows, is_unreachable) == 1) {
     ClusterRow& row = *std::ranges::find_if(summary.rows, is_unreachable);

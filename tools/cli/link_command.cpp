@@ -70,7 +70,7 @@ Result<std::vector<NamedGroup>> parse_groups(const LinkOptions& options) {
     if (std::ranges::count(groups, group.name, &NamedGroup::name) != 0 ||
         std::ranges::find_first_of(own, nodes) != own.end())
       return fail(ErrorCode::usage, fmt::format("'{}' repeats the name or an address of another group", argument));
-    nodes.insert(nodes.end(), own.begin(), own.end());
+    nodes.append_range(own);
     groups.push_back(std::move(group));
   }
   return groups;

@@ -63,7 +63,7 @@ std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const
   std::string what = error.what();
   const std::vector<std::string> unexpected = app.remaining(true);
   for (const std::string& argument : arguments) {
-    if (std::ranges::find(unexpected, argument) == unexpected.end()) continue;
+    if (!std::ranges::contains(unexpected, argument)) continue;
     what = fmt::format("unexpected argument '{}'", argument);
     break;
   }

@@ -51,7 +51,7 @@ Result<void> try_migration(SnapshotReader& snapshot, const Application& applicat
   if (needs_trial(application, plan)) {
     const TrialReport trial = LOCKSTEP_TRY(ReleaseProcess::run_trial(snapshot.path(), genesis));
     trial_root = trial.root;
-    plan.warnings.insert(plan.warnings.end(), trial.warnings.begin(), trial.warnings.end());
+    plan.warnings.append_range(trial.warnings);
   }
   const Digest root = LOCKSTEP_TRY(migrate_snapshot(snapshot, application, genesis, nullptr)).root;
   return require_same_migration(trial_root.value_or(root), root);

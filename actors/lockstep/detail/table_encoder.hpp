@@ -412,9 +412,8 @@ class TableEncoder {
     options.check_nested_flatbuffers = false;
     flatbuffers::Verifier verifier(writer_.GetCurrentBufferPointer(), writer_.GetSize(), options);
     if (table_at<T>(position)->Verify(verifier)) return position;
-    // With operator+, g++ 14 gives a false -Warray-bounds warning for some names.
     static const std::string what =
-        std::string(T::GetFullyQualifiedName()).append(" lacks a required field or has a malformed one");
+        std::string(T::GetFullyQualifiedName()) + " lacks a required field or has a malformed one";
     trap(TrapKind::misuse, what.c_str());
   }
 

@@ -96,7 +96,7 @@ void WriteBarrier::absorb_fresh() {
 
 void WriteBarrier::restore_saved() {
   padding_.discard();
-  std::copy_n(log_.root().data(), log_.root().size(), first_block_data());  // ranges::copy() is slower in g++ 12.
+  std::ranges::copy(log_.root(), first_block_data());
   log_.for_each([this](const UndoLog::Entry& entry) {
     if (entry.is_zeros()) {
       std::memset(base() + entry.offset(), 0, entry.bytes());

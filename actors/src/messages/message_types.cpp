@@ -16,10 +16,7 @@ namespace {
 
 const reflection::KeyValue* attribute(const auto& declaration, const char* name) {
   if (declaration.attributes() == nullptr) return nullptr;
-  // LookupByKey() causes a false -Wstringop-overread warning with g++ 14.
-  for (const reflection::KeyValue* entry : *declaration.attributes())
-    if (flatbuffers::GetStringView(entry->key()) == name) return entry;
-  return nullptr;
+  return declaration.attributes()->LookupByKey(name);
 }
 
 Kind scalar_kind(reflection::BaseType base) {

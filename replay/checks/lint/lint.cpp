@@ -415,7 +415,7 @@ class FindingCollector {
     if (instruction == 0) return route;
     if (!steps_.contains(instruction)) steps_[instruction] = extended({}, graph_.position_of(instruction), exemptions_);
     const Route& step = steps_[instruction];
-    route.user_frames.insert(route.user_frames.end(), step.user_frames.begin(), step.user_frames.end());
+    route.user_frames.append_range(step.user_frames);
     if (!step.user_frames.empty()) route.has_line = step.has_line;
     if (!step.user_frames.empty() || step.exemption != nullptr) route.exemption = step.exemption;
     route.ends_in_user_code = step.ends_in_user_code;

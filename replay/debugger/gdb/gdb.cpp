@@ -423,7 +423,7 @@ Result<Inspector::Json> Inspector::container(const Json& request) {
   // StateView reads from a single buffer, but the object that gdb asks about may be on the stack or in registers.
   // Append the object's bytes to the copy of the arena.
   image_.resize(arena_bytes_);
-  image_.insert(image_.end(), bytes_.begin(), bytes_.end());
+  image_.append_range(bytes_);
   const StateView view(descriptor, image_, arena_bytes_);
   if (types.size() == 1) return Json{{"text", view.text()}};
   Json entries = Json::array();
@@ -551,7 +551,7 @@ Result<void> launch(const LaunchOptions& options) {
       "{2}, {3})",
       json_text(package), json_text(replay), json_text(options.position), json_text(options.watch));
   std::vector<std::string> command{options.debugger, "-quiet", replay.front(), "-ex", start};
-  command.insert(command.end(), options.arguments.begin(), options.arguments.end());
+  command.append_range(options.arguments);
   prepare_for_exec();
   execvp(options.debugger.c_str(), argv_of(command).data());
   return system_failure("run", options.debugger, errno);

@@ -68,7 +68,7 @@ PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId
   PeerAddresses addresses;
   const auto add = [&](const consensus::Membership& membership) {
     for (const consensus::Member& member : membership) {
-      const bool is_known = std::ranges::find(addresses.peers, member.id, &PeerAddress::node) != addresses.peers.end();
+      const bool is_known = std::ranges::contains(addresses.peers, member.id, &PeerAddress::node);
       if (member.id == self || is_known) continue;
       // Addresses are validated when added, so a parse error indicates corruption or a different program.
       const auto at = parse_endpoint(member.address);
@@ -81,7 +81,7 @@ PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId
   if (history.newest() != nullptr) add(history.newest()->membership);
   if (history.committed() != nullptr) add(history.committed()->membership);
   for (const consensus::NodeId node : history.removed())
-    if (std::ranges::find(addresses.peers, node, &PeerAddress::node) == addresses.peers.end())
+    if (!std::ranges::contains(addresses.peers, node, &PeerAddress::node))
       addresses.removed.push_back({node, history.committed()->index});
   return addresses;
 }

@@ -45,7 +45,7 @@ AgreementVerdict CheckpointAgreement::note(consensus::NodeId node, const Checkpo
 }
 
 bool CheckpointAgreement::is_voter(consensus::NodeId node) const {
-  return std::ranges::find(voters_, node) != voters_.end();
+  return std::ranges::contains(voters_, node);
 }
 
 std::size_t CheckpointAgreement::count_equal(const Batch& batch, const Checkpoint& checkpoint) const {

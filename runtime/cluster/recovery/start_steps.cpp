@@ -27,7 +27,7 @@ constexpr const char* archive_name = "diverged";
 
 bool has_file(Disk& disk, const std::string& directory, const std::string& name) {
   const auto names = disk.list(directory);
-  return names && std::ranges::find(*names, name) != names->end();
+  return names && std::ranges::contains(*names, name);
 }
 
 /// A folder without a report is that of an interrupted step, and is used again.

@@ -142,7 +142,7 @@ void PeerChannel::take_hello(std::span<const std::byte> body) {
     return fail_with(
         fmt::format("peer uses protocol version {}, but this node uses version {}", hello.version, peer_version));
   const auto is_one_of = [&](const std::vector<consensus::NodeId>& nodes) {
-    return std::ranges::find(nodes, hello.node) != nodes.end();
+    return std::ranges::contains(nodes, hello.node);
   };
   if (hello.node == own.node || !(is_one_of(self_.members) || is_one_of(self_.removed) || self_.accepts_non_members) ||
       (dialed_ != 0 && hello.node != dialed_))

@@ -328,7 +328,7 @@ void PeerMesh::dial(Peer& peer) {
 /// Attaches a newly authenticated connection to its peer. Drops any older connection, which the peer has abandoned.
 [[gnu::noinline]] PeerMesh::Peer* PeerMesh::attach(Connection& incoming) {
   Peer* peer = find_node(incoming.channel->peer());
-  if (peer == nullptr && std::ranges::find(removed_, incoming.channel->peer(), &RemovedPeer::node) != removed_.end()) {
+  if (peer == nullptr && std::ranges::contains(removed_, incoming.channel->peer(), &RemovedPeer::node)) {
     send_removal_notice(incoming);
     return nullptr;
   }

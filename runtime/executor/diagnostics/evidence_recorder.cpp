@@ -183,7 +183,7 @@ class PageCopier {
     const EvidencePart part = part_header(PartKind::page, page * page_bytes, contents.size());
     const EvidenceRecord record{.bytes = static_cast<std::uint32_t>(sizeof(EvidenceRecord) + part.size()),
                                 .info = actor_in_batch(address, UINT64_MAX)};
-    const auto append = [&](std::span<const std::byte> bytes) { out.insert(out.end(), bytes.begin(), bytes.end()); };
+    const auto append = [&](std::span<const std::byte> bytes) { out.append_range(bytes); };
     append(object_bytes(record));
     append(object_bytes(part));
     append(contents);

@@ -20,7 +20,7 @@ void add_loss(std::vector<Loss>& losses, const Loss& loss) {
 /// Returns true if a shard's list can count `loss` under its own key, and still has room for the overflow.
 bool has_room_for(const std::vector<Loss>& losses, const Loss& loss) {
   if (losses.size() + 1 < Loss::max_per_shard) return true;
-  return std::ranges::find(losses, loss.key(), &Loss::key) != losses.end();
+  return std::ranges::contains(losses, loss.key(), &Loss::key);
 }
 
 }  // namespace
@@ -95,7 +95,7 @@ std::vector<SkippedSend> LostMessages::skipped_sends() const {
 void LostMessages::publish_changes() {
   const std::lock_guard lock(mutex_);
   published_.clear();
-  for (const auto& [shard, losses] : by_shard_) published_.insert(published_.end(), losses.begin(), losses.end());
+  for (const auto& [shard, losses] : by_shard_) published_.append_range(losses);
 
   std::uint64_t count = 0;
   for (const Loss& loss : published_) count += loss.count;

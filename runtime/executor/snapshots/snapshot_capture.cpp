@@ -40,7 +40,7 @@ std::vector<SavedTables> save_tables(Executor& executor) {
     if (!losses.empty()) append_losses(losses, image);
     image.resize(deferred_offset);
     std::ranges::copy(std::as_bytes(std::span(blocked)), image.data() + blocked_offset);
-    image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
+    image.append_range(shard.deferred);
     tables[number].digest = digest_of_blocked(blocked) + digest_of_deferred(shard.deferred);
   }
   executor.sessions().save(tables);

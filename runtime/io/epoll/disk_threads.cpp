@@ -110,7 +110,7 @@ bool DiskThreads::collect(std::vector<DiskCompletion>& into) {
   // Pairs with the release store in run().
   if (!has_results_.load(std::memory_order_acquire)) return false;
   const std::lock_guard lock(mutex_);
-  into.insert(into.end(), results_.begin(), results_.end());
+  into.append_range(results_);
   results_.clear();
   has_results_.store(false, std::memory_order_relaxed);
   return true;

@@ -134,7 +134,7 @@ std::size_t Server::step() {
         break;
       case NetworkEventKind::received: {
         auto& bytes = received[event.connection];
-        bytes.insert(bytes.end(), event.data.begin(), event.data.end());
+        bytes.append_range(event.data);
         break;
       }
       case NetworkEventKind::sent:

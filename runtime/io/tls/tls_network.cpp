@@ -55,7 +55,7 @@ struct TlsNetwork::Session {
     return bytes;
   }
   std::size_t write_raw(std::span<const std::byte> bytes) {
-    output.insert(output.end(), bytes.begin(), bytes.end());
+    output.append_range(bytes);
     return bytes.size();
   }
 

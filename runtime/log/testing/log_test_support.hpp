@@ -43,7 +43,7 @@ inline Bytes records(std::uint32_t producer, std::uint64_t first, std::uint64_t 
   Bytes all;
   for (std::uint64_t number = first; number < last; ++number) {
     const Bytes one = record(producer, number);
-    all.insert(all.end(), one.begin(), one.end());
+    all.append_range(one);
   }
   return all;
 }

@@ -71,7 +71,7 @@ Capability check_interrupts(const TuningFacts& facts) {
   for (const DeviceInterrupt& interrupt : facts.interrupts) {
     taken.insert(interrupt.cpus.begin(), interrupt.cpus.end());
     all.push_back(interrupt.number);
-    const auto isolated = [&](int cpu) { return std::ranges::find(facts.isolated, cpu) != facts.isolated.end(); };
+    const auto isolated = [&](int cpu) { return std::ranges::contains(facts.isolated, cpu); };
     if (std::ranges::any_of(interrupt.cpus, isolated)) on_isolated.push_back(interrupt.number);
   }
   const std::vector<int> free = cpus_without(facts.cpus, taken);

@@ -44,7 +44,6 @@ class Client {
   /// Connects and performs the handshake. Tries the nodes until ClientOptions::request_timeout, and then fails with
   /// `unreachable`. Fails at once if no retry can help, with `rejected` if the token is invalid.
   [[nodiscard]] static ClientResult<Client> connect(const ClientOptions& options);
-  // These are not inline, because g++ 12 would then warn wrongly in code that moves a Client out of its result.
   Client(Client&&) noexcept;
   Client& operator=(Client&&) noexcept;
   ~Client();

@@ -38,12 +38,15 @@ class TypeScriptPackage:
             self.tool("openapi-typescript", document, "--output", document.removesuffix("json") + "d.ts")
         self.tool(
             "tsc",
+            "--ignoreConfig",
             "--strict",
             "--skipLibCheck",
             "--module",
             "NodeNext",
             "--target",
             "ES2022",
+            "--types",
+            "node",
             "--typeRoots",
             f"{self.path}/node_modules/@types",
             f"{self.path}/test/{name}.ts",

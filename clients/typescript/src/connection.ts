@@ -84,12 +84,11 @@ export class Connection {
     if (!this.listener) return;
     // Once the client has reached its cluster, a failure is an outage, and a diagnosis would only delay the failover.
     const options = { tls: this.members.tls, diagnoses: !this.members.cluster };
-    this.socket = await openSocket(`${this.url}/v1/session`, options, {
+    this.socket = openSocket(`${this.url}/v1/session`, options, {
       onOpen: () => this.listener?.onOpen(),
       onBytes: (bytes) => this.receive(bytes),
       onClose: (error) => this.listener?.onClose(error),
     });
-    if (!this.listener) this.close();
   }
 
   private flush(): void {

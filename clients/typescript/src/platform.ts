@@ -4,7 +4,7 @@ import { RequestFailed, rejection } from "./errors.js";
 import type { TlsOptions } from "./options.js";
 
 export interface Socket {
-  send(bytes: Uint8Array): void;
+  send(bytes: Uint8Array<ArrayBuffer>): void;
   close(): void;
 }
 
@@ -18,26 +18,22 @@ export interface SocketListener {
 const isNode = !!globalThis.process?.versions?.node && !("document" in globalThis);
 const maxErrorBytes = 64 * 1024;
 
-/** Imports a built-in module of Node.js. The name is a variable, so that no bundler tries to resolve it. */
-async function load(name: string): Promise<any> {
-  return (process as any).getBuiltinModule?.(name) ?? import(/* webpackIgnore: true */ /* @vite-ignore */ name);
-}
-
 /**
  * Opens a stream of bytes to an http:// or https:// URL. The open socket does not keep a Node.js process alive.
  * With `diagnoses`, a browser makes further requests to find out why the upgrade failed.
  */
-export async function openSocket(
+export function openSocket(
   url: string,
   { tls, diagnoses }: { tls?: TlsOptions; diagnoses: boolean },
   listener: SocketListener,
-): Promise<Socket> {
+): Socket {
   return isNode ? openInNode(url, tls, listener) : openInBrowser(url, diagnoses, listener);
 }
 
 /** Uses `Upgrade: lockstep`, which needs no package. The usual WebSocket package does not work in an ESM bundle. */
-async function openInNode(url: string, tls: TlsOptions | undefined, listener: SocketListener): Promise<Socket> {
-  const http: typeof import("node:http") = await load(url.startsWith("https:") ? "node:https" : "node:http");
+function openInNode(url: string, tls: TlsOptions | undefined, listener: SocketListener): Socket {
+  // A bundler for browsers would try to resolve an import.
+  const http = url.startsWith("https:") ? process.getBuiltinModule("https") : process.getBuiltinModule("http");
   const headers = { Connection: "Upgrade", Upgrade: "lockstep" };
   const request = http.get(url, { agent: false, ...(tls as object), headers });
   let upgraded: import("node:net").Socket | undefined;
@@ -45,7 +41,7 @@ async function openInNode(url: string, tls: TlsOptions | undefined, listener: So
   request.on("upgrade", (_, socket, head) => {
     upgraded = socket.setNoDelay().unref();
     socket.unshift(head);
-    socket.on("data", (bytes) => listener.onBytes(bytes));
+    socket.on("data", (bytes: Uint8Array) => listener.onBytes(bytes));
     socket.on("error", (error) => listener.onClose(error));
     socket.on("close", () => listener.onClose(new Error("the member closed the connection")));
     listener.onOpen();

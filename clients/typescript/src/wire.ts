@@ -112,7 +112,7 @@ export class FrameWriter extends ByteBuffer {
     this.bytes.fill(0, start + 16, start + headerBytes);
   }
 
-  take(): Uint8Array {
+  take(): Uint8Array<ArrayBuffer> {
     const message = this.bytes.slice(0, this.size);
     this.size = 0;
     return message;

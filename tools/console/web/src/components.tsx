@@ -286,7 +286,7 @@ export const Field = ({
 }) => (
   <label>
     {label}
-    <input defaultValue={value} autocomplete="off" spellcheck={false} {...rest} />
+    <input type="text" defaultValue={value} autocomplete="off" spellcheck={false} {...rest} />
   </label>
 );
 

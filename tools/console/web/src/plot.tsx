@@ -14,7 +14,7 @@ const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSigni
 /** Plots the last minutes. The heading shows the newest values. */
 export function Plot({ title, lines, points }: { title: string; lines: Line[]; points: Point[] }) {
   const element = useRef<HTMLDivElement>(null);
-  const plot = useRef<uPlot>();
+  const plot = useRef<uPlot>(undefined);
   useEffect(() => {
     const axis = { stroke: "#7d8594", grid: { stroke: "#7d859426", width: 1 }, ticks: { show: false } };
     const size = () => ({ width: element.current?.clientWidth ?? 0, height: 170 });

@@ -87,7 +87,10 @@ def changed_ns(path):
 
 def describe_host():
     """The user and the installed packages decide which cases a test skips."""
-    package_lists = [Path("/var/lib/dpkg/status"), Path(os.environ.get("CONDA_PREFIX", "/"), "conda-meta/history")]
+    package_lists = [
+        Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"), "status"),
+        Path(os.environ.get("CONDA_PREFIX", "/"), "conda-meta/history"),
+    ]
     packages = [hashlib.sha256(each.read_bytes()).hexdigest() for each in package_lists if each.exists()]
     return [os.geteuid(), subprocess.check_output(["g++", "--version"], text=True), packages]
 

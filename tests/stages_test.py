@@ -21,7 +21,11 @@ SUITES = {"quick": "end_to_end", "guide": "end_to_end_rest", "slow": "campaign"}
 
 
 @pytest.fixture
-def checkout(work):
+def checkout(work, monkeypatch):
+    # A package that is installed on the host during the test would end each pass.
+    monkeypatch.setenv("DPKG_ADMINDIR", str(work))
+    monkeypatch.delenv("CONDA_PREFIX", raising=False)
+
     files = {
         "journal/reader.cpp": "int read();\n",
         "journal/reader.hpp": "#include <span>\n",

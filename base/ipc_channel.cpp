@@ -65,7 +65,7 @@ Result<IpcChannel> IpcChannel::offer(int socket) {
   rights.cmsg_level = SOL_SOCKET;
   rights.cmsg_type = SCM_RIGHTS;
   const int descriptor = file.get();
-  std::memcpy(CMSG_DATA(&rights), &descriptor, sizeof descriptor);
+  std::memcpy(CMSG_DATA(CMSG_FIRSTHDR(&message.header)), &descriptor, sizeof descriptor);
   if (::sendmsg(socket, &message.header, MSG_DONTWAIT | MSG_NOSIGNAL) != 1)
     return system_failure("send", "of the shared rings", errno);
   return channel;

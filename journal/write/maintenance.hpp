@@ -57,7 +57,7 @@ struct SegmentMarks {
     std::uint32_t sector = 0;      ///< Its offset in units of disk_block_bytes.
   };
   /// The latest block that this process has made durable. Relaxed: the disk has the data.
-  std::atomic<Block> last_durable{};
+  std::atomic<Block> last_durable{Block{0, 0}};
 };
 
 class JournalMaintenance {

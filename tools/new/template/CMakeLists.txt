@@ -7,8 +7,10 @@ find_package(lockstep 0.6 REQUIRED)
 lockstep_add_schema(project-name-messages messages.fbs)
 link_libraries(lockstep::lockstep project-name-messages)
 # Every build type keeps assert(), and the debug information that `lint` and the debugger need. g++ would only warn when
-# a named field narrows an integer. If it merged equal handlers, the debugger would confuse them.
-add_compile_options(-Wall -Wextra -UNDEBUG -g -Werror=narrowing $<$<CXX_COMPILER_ID:GNU>:-fno-ipa-icf>)
+# a named field narrows an integer. If it merged equal handlers, the debugger would confuse them. If it guessed
+# virtual calls, `lint` would report the guesses.
+add_compile_options(-Wall -Wextra -UNDEBUG -g -Werror=narrowing
+  "$<$<CXX_COMPILER_ID:GNU>:-fno-ipa-icf;-fno-devirtualize-speculatively>")
 set(handlers counter.cpp)
 
 # The optimised server. The target `tests` does not build it.

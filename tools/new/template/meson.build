@@ -9,8 +9,9 @@ messages = custom_target(input: 'messages.fbs',
 # Targets wait for this file, which never changes. An edit of the schema therefore keeps the precompiled headers.
 generated = custom_target(output: 'generated.stamp', depends: messages, command: ['touch', '-a', '@OUTPUT@'])
 # `lint` and the debugger need debug information. g++ would only warn when a named field narrows an integer. If it merged
-# equal handlers, the debugger would confuse them.
-options = ['-std=c++23', '-g', '-Werror=narrowing'] + meson.get_compiler('cpp').get_supported_arguments('-fno-ipa-icf')
+# equal handlers, the debugger would confuse them. If it guessed virtual calls, `lint` would report the guesses.
+options = ['-std=c++23', '-g', '-Werror=narrowing']
+options += meson.get_compiler('cpp').get_supported_arguments('-fno-ipa-icf', '-fno-devirtualize-speculatively')
 common = declare_dependency(sources: generated, dependencies: lockstep, compile_args: options)
 
 handlers = files('counter.cpp')

@@ -21,8 +21,10 @@ lazy_fill_dep = get_option('b_sanitize') != 'none' ? [] : declare_dependency(
   link_whole: static_library('lazy_fill', 'lazy_fill.cpp', dependencies: root_dep))
 
 cpp.has_header('doctest/doctest.h', required: true)
-doctest_dep = declare_dependency(
-  link_with: static_library('doctest_main', 'doctest_main.cpp', override_options: 'optimization=0'))
+# With clang, doctest 2.4 includes <ciso646>, which has a #warning. Its macros use __COUNTER__.
+doctest_args = cpp.get_id() == 'clang' ? ['-Wno-cpp', '-Wno-c2y-extensions'] : []
+doctest_dep = declare_dependency(compile_args: doctest_args,
+  link_with: static_library('doctest_main', 'doctest_main.cpp', cpp_args: doctest_args, override_options: 'optimization=0'))
 
 # Simulated disks, networks and engines from the testing/ folders.
 disk_fakes_dep = declare_dependency(dependencies: journal_dep,
@@ -33,7 +35,7 @@ fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages, dep
 subdir('fuzz')
 
 io_support_dep = declare_dependency(link_with: static_library('io_test_support', io_test_support,
-  dependencies: [runtime_dep, tool_pch_dep], override_options: tool_code))
+  cpp_args: doctest_args, dependencies: [runtime_dep, tool_pch_dep], override_options: tool_code))
 heap_count_dep = declare_dependency(link_whole: static_library('heap_count', heap_count, dependencies: root_dep,
   override_options: tool_code))
 

@@ -22,6 +22,7 @@ def build(module_work):
         search_path = next(sdk_prefix().rglob("lockstep.pc")).parent
         flags = run("pkg-config", "--cflags", "--libs", "lockstep", *packages.split(), PKG_CONFIG_PATH=search_path)
         flags = flags.replace("-I/usr/include/", "-isystem/usr/include/").split()
+        flags.append("-Wno-cpp")  # Debian's Abseil includes <ciso646>, which has a #warning.
         program = f"{module_work}/{source.stem}"
         run(*compiler.split(), *STRICT.split(), "-g", f"-I{module_work}", source, *more, *flags, "-o", program)
         return program

@@ -3,6 +3,8 @@
 
 /// Includes Abseil's hash tables in a way that suits all its versions. See docs/reference/libraries.md.
 
+#include <cstdint>  // Debian 12's Abseil omits it.
+
 #ifdef __clang__
 #include <absl/container/flat_hash_map.h>
 #else

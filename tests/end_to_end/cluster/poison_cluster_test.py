@@ -103,6 +103,12 @@ def absent_members_agree(cluster):
     cluster.add_voter(3, 4)
     cluster.wait_converged()
     assert [poison_total(node) for node in cluster.nodes] == [3] * 4
+
+    # `verify` starts from the first snapshot after the break, and needs a later hash to compare.
+    for i in range(4):
+        run(lockstep, "cluster", "snapshot", cluster.admin(i))
+    assert poison_add(cluster, 1) == 4
+    cluster.wait_converged()
     cluster.stop_and_verify()
     assert f'"invocation":"{invocation}"' in run(lockstep, "journal", "dump", cluster.data(3))
     members = run(lockstep, "journal", "dump", cluster.data(3), "--type", "membership")

@@ -135,6 +135,10 @@ def journal():
 def test_life_of_a_cluster():
     sh(f"apt-get install -y --no-install-recommends {root}/build/package/lockstep_*.deb")
     assert "/usr/lib/lockstep/libstdc++.so.6" in sh("ldd /usr/bin/lockstep")
+    depends = sh("dpkg-query --show --showformat='${Depends}' lockstep")
+    for library in re.findall(r" -l(?!lockstep)(\S+)", Path("/usr/lib/pkgconfig/lockstep.pc").read_text()):
+        assert f"lib{library}-dev" in depends
+
     assert "raft" in Path("/usr/share/licenses/lockstep/NOTICE").read_text()
     create_secrets()
     for number, name in enumerate(members, 1):

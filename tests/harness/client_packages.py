@@ -38,7 +38,6 @@ class TypeScriptPackage:
             self.tool("openapi-typescript", document, "--output", document.removesuffix("json") + "d.ts")
         self.tool(
             "tsc",
-            "--ignoreConfig",
             "--strict",
             "--skipLibCheck",
             "--module",

@@ -792,15 +792,18 @@ TEST_CASE("a call from a timer that crashes each second leaves most of an hour t
   REQUIRE(linked.run_until([&] { return members.all_caught_up(); }));
   linked.send_transfer(0, "forever");
   const std::uint64_t seconds = from_environment("LOCKSTEP_SECONDS", 3600);
+  std::uint64_t last_crash_second = 0;
   for (std::uint64_t second = 0; second != seconds && crashes < 200; ++second) {
+    const std::uint64_t crashes_before = crashes;
     for (std::uint32_t i = 0; i != members.size(); ++i)
       if (!members.is_up(i)) members.start(i);
     linked.send_transfer(0, "note");
     linked.run_for(1s);
+    if (crashes != crashes_before) last_crash_second = second;
   }
   MESSAGE(linked.replies[0], " of ", seconds + 1, " requests were served, with ", crashes, " crashes");
   REQUIRE_MESSAGE(linked.violation().empty(), linked.violation());
-  CHECK(crashes > 12);  // The bans expire.
+  CHECK(last_crash_second > seconds / 2);  // The bans expire, and each lasts twice as long as the one before.
   CHECK(linked.replies[0] > seconds * 9 / 10);
 }
 

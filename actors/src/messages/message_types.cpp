@@ -16,7 +16,10 @@ namespace {
 
 const reflection::KeyValue* attribute(const auto& declaration, const char* name) {
   if (declaration.attributes() == nullptr) return nullptr;
-  return declaration.attributes()->LookupByKey(name);
+  // LookupByKey() causes a false -Wstringop-overread warning with the FlatBuffers of Debian 13.
+  for (const reflection::KeyValue* entry : *declaration.attributes())
+    if (flatbuffers::GetStringView(entry->key()) == name) return entry;
+  return nullptr;
 }
 
 Kind scalar_kind(reflection::BaseType base) {

@@ -57,6 +57,7 @@ replay_debugger_sources = files(
   'debugger/hosted_tracker.cpp',
   'debugger/invocation_record.cpp',
   'debugger/invocation_recorder.cpp',
+  'debugger/migration_difference.cpp',
   'debugger/profile.cpp',
   'debugger/record_finder.cpp',
   'debugger/request_log.cpp',

@@ -80,6 +80,27 @@ struct Broken {
   void migrate(From<1>, StateView) { alarms = ++runs; }
 };
 
+/// Release 2 has a hook that the test supplies. It receives the number of its calls so far, starting with 1.
+template <std::uint32_t Release>
+struct Club {
+  static constexpr auto name = "club";
+  using Accepts = lockstep::Accepts<Pass>;
+  static inline void (*hook)(Club&, std::uint64_t call) = nullptr;
+  static inline std::uint64_t calls = 0;
+  std::uint64_t id = 0;
+  Map<std::uint64_t, std::uint64_t> numbers;
+  Vector<std::uint64_t> list;
+  String motto;
+
+  void on(const Pass& m, Context&) { id = m.a(); }
+  void migrate(From<1>, StateView)
+    requires(Release == 2)
+  {
+    calls += 1;
+    hook(*this, calls);
+  }
+};
+
 struct Other {
   static constexpr auto name = "other";
   using Accepts = lockstep::Accepts<Pass>;
@@ -108,6 +129,22 @@ std::string rejection(const TestKitOptions& options) {
   }
 }
 
+/// Migrates club/1 to club/4 with `hook`, and returns the error. The migration removes the actors between them.
+std::string rejection_of_hook(void (*hook)(Club<2>&, std::uint64_t call)) {
+  const ScratchDirectory directory;
+  TestKit<Club<1>, Other> kit({.limits = {.shards = 1}});
+  for (std::uint64_t id = 1; id <= 4; ++id) {
+    kit.send<Pass>(ref<Other>(id), 0U, id, 0U);
+    kit.send<Pass>(ref<Club<1>>(id), 0U, id, 0U);
+  }
+
+  TestKitOptions options{.release = 2, .snapshot = kit.save_snapshot(directory.path())};
+  options.retired_actors = {"other"};
+  Club<2>::hook = hook;
+  Club<2>::calls = 0;
+  return rejection<Club<2>>(options);
+}
+
 TEST_CASE_FIXTURE(Saved, "timers keep their deadlines and ids through a migration") {
   TestKit<New> kit(after(set_timers));
   kit.advance(89s);
@@ -129,7 +166,54 @@ TEST_CASE_FIXTURE(Saved, "a deferred or stuck call completes once after a migrat
 TEST_CASE_FIXTURE(Saved, "a migration fails if a stored message has no handler or a hook is not deterministic") {
   CHECK(rejection<Broken>(after(set_timers)).contains("meter/1: meter no longer handles the pending timer lockstep."));
   CHECK(rejection<Broken>(after(call_next)).contains("open call of lockstep.testing.Bump"));
-  CHECK(rejection<Broken>(after(grow)).contains("two migrations gave different states"));
+  CHECK(rejection<Broken>(after(grow)).contains("meter/1.alarms: "));
+}
+
+TEST_CASE("a deterministic migration runs only twice") {
+  CHECK(rejection_of_hook([](Club<2>& club, std::uint64_t) { club.numbers[8] = club.id; }) == "");
+  CHECK(Club<2>::calls == 8);
+}
+
+TEST_CASE("a nondeterministic migration names the first values of the first differing actor") {
+  const std::string error = rejection_of_hook([](Club<2>& club, std::uint64_t call) {
+    for (std::uint64_t key = 8; key < 100; ++key) club.numbers[key] = club.id == 1 || call <= 4 ? 3 : 17;
+  });
+  INFO(error);
+  CHECK(error.contains("not deterministic"));
+  CHECK(error.contains(":\n  club/2.numbers[8]: 3 in one run, 17 in the other\n  club/2.numbers[9]: 3 in"));
+  CHECK(error.ends_with("club/2.numbers[13]: 3 in one run, 17 in the other\n  2 other actors differ"));
+}
+
+TEST_CASE("a nondeterministic migration shows the place at which two long values differ") {
+  const std::string error = rejection_of_hook([](Club<2>& club, std::uint64_t call) {
+    if (club.id == 3) club.motto = std::string(5000, 'x') + (call <= 4 ? "first" : "later") + std::string(5000, 'y');
+  });
+  INFO(error);
+  CHECK(error.contains("club/3.motto: "));
+  CHECK(error.contains("xfirsty"));
+  CHECK(error.contains("xlatery"));
+  CHECK(error.ends_with("no other actor differs"));
+  CHECK(error.size() < 1000);
+}
+
+TEST_CASE("a nondeterministic migration names an actor that differs only outside its values") {
+  const std::string error = rejection_of_hook([](Club<2>& club, std::uint64_t call) {
+    if (club.id >= 3) club.list.reserve(call <= 4 ? 10 : 1000);
+  });
+  INFO(error);
+  CHECK(error.contains("club/3 differs only in bytes outside its values"));
+  CHECK(error.ends_with("1 other actor differs"));
+}
+
+TEST_CASE("a nondeterministic migration is compared up to three more times, and fails even if those are equal") {
+  const std::string late =
+      rejection_of_hook([](Club<2>& club, std::uint64_t call) { club.numbers[8] = call == 5 || call == 20 ? 1 : 0; });
+  CHECK_MESSAGE(late.contains("club/4.numbers[8]: 0 in one run, 1 in the other"), late);
+
+  const std::string once =
+      rejection_of_hook([](Club<2>& club, std::uint64_t call) { club.numbers[8] = call == 5 ? 1 : 0; });
+  CHECK_MESSAGE(once.contains("the actor is unknown, because the difference did not recur"), once);
+  CHECK(Club<2>::calls == 20);
 }
 
 TEST_CASE_FIXTURE(Saved, "a retired actor type is deleted unless its messages are in transit") {

@@ -13,6 +13,7 @@
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/executor/indexes/stuck_handlers.hpp"
@@ -133,9 +134,10 @@ Result<void> Simulation::migrate(SnapshotReader& old, const Genesis& genesis, Pl
   MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
   const Digest root =
       LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis, MigrationOrder::forward, {scope})).root;
-  if (LOCKSTEP_TRY(migrate_snapshot(old, application_, genesis, nullptr, {}, {scope})).root != root)
-    return fail(ErrorCode::diverged,
-                old.path() + ": two migrations gave different states; migrate() may depend only on the old value");
+  const Digest second_root = LOCKSTEP_TRY(migrate_snapshot(old, application_, genesis, nullptr, {}, {scope})).root;
+  const auto find_difference = [&] { return find_migration_difference(old, application_, genesis, state, {scope}); };
+  LOCKSTEP_TRY(require_same_migration(root, second_root, find_difference));
+
   start_.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
   return {};
 }

@@ -260,13 +260,17 @@ std::string invoked_message_json(const DataDirectory& directory, const EvidenceR
 }
 
 ValueDifferences compare_images(const DataDirectory& directory, const Address& actor, ImagePair images) {
-  const auto offset = first_unequal_byte(images);
   const StateDescriptor* const descriptor = directory.descriptor_of(actor.type);
-  if (!offset || descriptor == nullptr) return {};
-  const std::string name = directory.name_of(actor);
+  if (descriptor == nullptr) return {};
+  return compare_images(*descriptor, directory.name_of(actor), images);
+}
+
+ValueDifferences compare_images(const StateDescriptor& descriptor, const std::string& name, ImagePair images) {
+  const auto offset = first_unequal_byte(images);
+  if (!offset) return {};
   ValueDifferences found;
   try {
-    for (const StateDifference& field : diff({*descriptor, images[0]}, {*descriptor, images[1]}, max_compared_fields))
+    for (const StateDifference& field : diff({descriptor, images[0]}, {descriptor, images[1]}, max_compared_fields))
       found.push_back(describe_field(name, field, images));
   } catch (const StateError&) {
     found.clear();
@@ -276,7 +280,7 @@ ValueDifferences compare_images(const DataDirectory& directory, const Address& a
     return fmt::format("{:#04x}", std::to_integer<unsigned>(images[side][*offset]));
   };
   return {{ValueDifference::Kind::bytes,
-           fmt::format("byte {} of {} ({})", *offset, name, owner_of_byte(*descriptor, images, *offset)),
+           fmt::format("byte {} of {} ({})", *offset, name, owner_of_byte(descriptor, images, *offset)),
            {hex(0), hex(1)},
            *offset,
            1}};

@@ -46,6 +46,9 @@ using ValueDifferences = std::vector<ValueDifference>;
 /// Returns up to six fields that differ between two memory images of an actor. If no field differs or an image is
 /// corrupt, returns the first differing byte instead.
 [[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor, ImagePair images);
+/// Like the overload above, given the actor's layout and its name.
+[[nodiscard]] ValueDifferences compare_images(const StateDescriptor& descriptor, const std::string& name,
+                                              ImagePair images);
 
 /// Returns the first unsaved change that differs in the hosted objects of an actor, if any. The images may be corrupt.
 [[nodiscard]] ValueDifferences compare_changes(const DataDirectory& directory, const ActorType& type,

@@ -508,26 +508,27 @@ class LongIndexEntries final : private detail::TextSource {
 Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis, SnapshotWriter* out,
                                          const MigrationProgress& progress, const MigrationOptions& options,
-                                         std::uint64_t spare_bytes = UINT64_MAX,
-                                         LongIndexEntries* long_entries = nullptr) {
+                                         const MigrationVisitor& visit = {}) {
   LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis, options));
   ActorMigrator migrator(checked, application, genesis.hash_secret);
-  migrator.limit_memory(spare_bytes);
+  migrator.limit_memory(options.max_image_bytes);
   std::uint64_t total_bytes = 0;
   for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
   std::vector<std::byte> image;
   image.reserve(std::ranges::max(contents.arenas, {}, &SnapshotArena::image_bytes).image_bytes);
   auto entry = contents.arenas.begin();
+  std::size_t kept_arenas = 0;
   for (SnapshotShard& shard : contents.shards) {
     for (std::uint64_t i = 0; i < shard.arenas; ++i, ++entry) {
       if (progress) progress(entry->offset - sizeof(SnapshotHeader), total_bytes);
       LOCKSTEP_TRY(old.read_verified_image(*entry, image));
       if (i == 0) LOCKSTEP_TRY(rehash_tables(old.path(), image, shard));
       const auto migrated = LOCKSTEP_TRY(migrator.migrate(*entry, image));
-      const ActorType* const type = application.actor(entry->actor_type);
-      if (long_entries != nullptr && type != nullptr) long_entries->add(*type, migrated);
-      if (out == nullptr || migrated.empty()) continue;
+      if (migrated.empty()) continue;
+      if (visit) LOCKSTEP_TRY(visit({kept_arenas, entry->actor_type, migrator.rebuilds(*entry), migrated}));
+      ++kept_arenas;
+      if (out == nullptr) continue;
       if (i == 0) out->begin_shard(shard.effects, shard.tables_digest);
       out->begin_arena(entry->actor_type, entry->actor_key, migrated.size());
       LOCKSTEP_TRY(out->add_pages(migrated));
@@ -736,12 +737,24 @@ Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapsh
   return contents;
 }
 
+Result<void> visit_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,
+                             const MigrationVisitor& visit, const MigrationOptions& options) {
+  SnapshotContents contents = old.contents();
+  LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, options, visit));
+  return {};
+}
+
 Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,
                                             std::uint64_t spare_bytes) {
   SnapshotContents contents = old.contents();
   LongIndexEntries long_entries;
-  const UpgradePlan plan = LOCKSTEP_TRY(
-      migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, {}, spare_bytes, &long_entries));
+  const auto add_entries = [&](const MigratedArena& arena) -> Result<void> {
+    if (const ActorType* const type = application.actor(arena.actor_type)) long_entries.add(*type, arena.image);
+    return {};
+  };
+  const MigrationOptions options{.max_image_bytes = spare_bytes};
+  const UpgradePlan plan =
+      LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, options, add_entries));
   const std::uint64_t memory_bytes =
       migration_memory_bytes(old.arenas(), contents.arenas, application, plan.migrated_actors);
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
@@ -776,14 +789,6 @@ std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before, std:
   std::ranges::partial_sort_copy(rebuilt_sizes, largest, std::greater());
   for (const std::uint64_t size : largest) bytes += size + thread_bytes;
   return bytes + bytes / 64;  // Adds the page tables, and the pages that two groups share.
-}
-
-Result<void> require_same_migration(const Digest& first_root, const Digest& second_root) {
-  if (first_root == second_root) return {};
-  return fail(ErrorCode::incompatible,
-              fmt::format("the migration is not deterministic: two runs gave the state hashes {} and {}; migrate() "
-                          "hooks and field initialisers must depend only on the old state",
-                          first_root.short_hex(), second_root.short_hex()));
 }
 
 }  // namespace lockstep

@@ -17,6 +17,8 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
 struct MigrationOptions {
   PlanScope scope = PlanScope::upgrade;
   bool runs_hooks = true;  ///< If false, no migrate() hook runs, and no actor starts to wait for upgraded().
+  /// The migration of a snapshot file fails with ErrorCode::full before a new image exceeds this size.
+  std::uint64_t max_image_bytes = UINT64_MAX;
 };
 
 /// Lists the changes from the old release to `application`, including changed limits, and any reasons to reject them.
@@ -47,6 +49,19 @@ enum class MigrationOrder { forward, backward };
                                                         const Application& application, const Genesis& genesis,
                                                         MigrationOrder order, const MigrationOptions& options = {});
 
+/// The result of a migration for one actor, or for the tables of one shard.
+struct MigratedArena {
+  std::size_t index = 0;  ///< Of its entry in the migrated snapshot.
+  std::uint32_t actor_type = 0;
+  bool is_converted = false;  ///< True if the application's code has built the image.
+  std::span<const std::byte> image;
+};
+using MigrationVisitor = std::function<Result<void>(const MigratedArena&)>;
+
+/// Migrates a snapshot file, and passes each arena of the result to `visit`. An image is valid only during that call.
+[[nodiscard]] Result<void> visit_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,
+                                           const MigrationVisitor& visit, const MigrationOptions& options = {});
+
 struct MeasuredMigration {
   Digest root;
   std::uint64_t memory_bytes = 0;  ///< See migration_memory_bytes().
@@ -63,8 +78,5 @@ struct MeasuredMigration {
 [[nodiscard]] std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before,
                                                    std::span<const SnapshotArena> after, const Application& application,
                                                    std::span<const std::string> rebuilt_types);
-
-/// Fails with ErrorCode::incompatible unless two migrations of one snapshot gave the same state hash.
-[[nodiscard]] Result<void> require_same_migration(const Digest& first_root, const Digest& second_root);
 
 }  // namespace lockstep

@@ -10,6 +10,7 @@
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/hosted_type.hpp"
 #include "replay/core/releases.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/executor/handlers/handler_environment.hpp"
 #include "runtime/executor/snapshots/snapshot_load.hpp"
@@ -32,6 +33,12 @@ std::uint64_t image_bytes_of(std::span<const SnapshotArena> arenas) {
   std::uint64_t bytes = 0;
   for (const SnapshotArena& arena : arenas) bytes += arena.image_bytes;
   return bytes;
+}
+
+/// Returns the memory that the migration of a snapshot file needs to read it.
+std::uint64_t input_bytes_of(const SnapshotReader& old) {
+  const std::uint64_t largest_bytes = std::ranges::max(old.arenas(), {}, &SnapshotArena::image_bytes).image_bytes;
+  return largest_bytes + 2 * old.header().table_bytes;
 }
 
 struct PlannedUpgrade {
@@ -171,8 +178,7 @@ Result<Digest> measure_upgrade(const PlannedUpgrade& upgrade, const Application&
   const MemoryBudget budget{config.read_memory(), task.reserved_bytes};
   const auto& rebuilt_types = upgrade.plan.migrated_actors;
   MeasuredMigration measured{{}, migration_memory_bytes(old.arenas(), old.arenas(), application, rebuilt_types)};
-  const std::uint64_t largest_bytes = std::ranges::max(old.arenas(), {}, &SnapshotArena::image_bytes).image_bytes;
-  const std::uint64_t input_bytes = largest_bytes + 2 * old.header().table_bytes;
+  const std::uint64_t input_bytes = input_bytes_of(old);
   // The length of an index entry depends on the actor's strings.
   const bool has_indexes =
       std::ranges::any_of(application.actors(), [](const ActorType& type) { return !type.indexes.empty(); });
@@ -182,6 +188,25 @@ Result<Digest> measure_upgrade(const PlannedUpgrade& upgrade, const Application&
   LOCKSTEP_TRY(budget.require(measured.memory_bytes + state_trial_bytes(application, old.arenas()) + fixed_bytes,
                               "the upgrade"));
   return rebuilt_types.empty() ? Digest{} : measured.root;
+}
+
+/// Migrates `old` within the memory that the node can spare, and compares the result with the task's migrated copy.
+Result<std::string> compare_with_copy(SnapshotReader& old, const Application& application, const NodeConfig& config,
+                                      const MigrationTask& task, const Genesis& genesis) {
+  const MemoryBudget budget{config.read_memory(), task.reserved_bytes};
+  const std::uint64_t input_bytes = input_bytes_of(old);
+  LOCKSTEP_TRY(budget.require(input_bytes, "the comparison"));
+
+  return find_migration_difference(old, application, genesis, *task.state,
+                                   {.max_image_bytes = budget.spare_bytes() - input_bytes});
+}
+
+Result<UpgradeMessage> run_comparison_task(const Application& application, const NodeConfig& config, Disk& disk,
+                                           const MigrationTask& task) {
+  auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
+  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, task, old.header(), old.manifest())).record;
+  record.reason = LOCKSTEP_TRY(compare_with_copy(old, application, config, task, record.to));
+  return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
 }
 
 /// Checks the plan, the release numbers, the memory and the migrated state.
@@ -211,7 +236,8 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
   LOCKSTEP_TRY(copy.update(old));
   task.state = &copy.snapshot();
   UpgradeMessage report = LOCKSTEP_TRY(migrate_copy(application, config, disk, clock, task));
-  LOCKSTEP_TRY(require_same_migration(record.new_root, report.record.new_root));
+  const auto find_difference = [&] { return compare_with_copy(old, application, config, task, record.to); };
+  LOCKSTEP_TRY(require_same_migration(record.new_root, report.record.new_root, find_difference));
   return report;
 }
 
@@ -220,6 +246,7 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
 Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config, Disk& disk,
                                           Clock& clock, const MigrationTask& task) {
   if (task.state == nullptr) return check_upgrade(application, config, disk, clock, task);
+  if (task.is_comparison) return run_comparison_task(application, config, disk, task);
   return migrate_copy(application, config, disk, clock, task);
 }
 

@@ -23,6 +23,8 @@ namespace lockstep {
 ///     set            null   Checks the upgrade and the migrated state, and measures the memory that it needs.
 ///     set            set    Migrates a copy of that snapshot in a trial or a catch-up, and estimates the pause.
 ///     empty          set    Migrates the last changes, while writes are paused.
+///
+/// If the first two give different hashes, the upgrade ends with tasks that have `is_comparison`.
 struct MigrationTask {
   std::uint32_t release = 0;  ///< The N of the file NAME-N.
   std::string snapshot_path = {};
@@ -31,6 +33,9 @@ struct MigrationTask {
   /// True for a node of version 0.4.0 or earlier. It omits the second kind of task, so its pause migrates the whole
   /// state. It would also drop Genesis::history from the activate record.
   bool is_from_old_node = false;
+  /// Migrates the snapshot again, and compares the result with `state`, which is already migrated and does not change.
+  /// The report has the step `migrated`, and the result of find_migration_difference() as its reason.
+  bool is_comparison = false;
 
   [[nodiscard]] bool is_final() const { return snapshot_path.empty(); }
 };

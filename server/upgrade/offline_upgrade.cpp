@@ -13,6 +13,7 @@
 #include "replay/core/releases.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
@@ -147,7 +148,8 @@ class OfflineUpgrader {
   Result<SnapshotHeader> migrate(SnapshotReader& frozen, SnapshotWriter* writer) {
     const SnapshotHeader migrated =
         LOCKSTEP_TRY(migrate_snapshot(frozen, application_, record_.to, writer, options_.on_progress));
-    if (trial_root_) LOCKSTEP_TRY(require_same_migration(*trial_root_, migrated.root));
+    const auto find_difference = [&] { return options_.find_difference(frozen, application_, record_.to); };
+    if (trial_root_) LOCKSTEP_TRY(require_same_migration(*trial_root_, migrated.root, find_difference));
     record_.old_root = frozen.header().root;
     record_.new_root = migrated.root;
     record_.position =

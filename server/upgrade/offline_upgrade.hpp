@@ -22,6 +22,8 @@ struct OfflineUpgradeOptions {
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
   /// Called if needs_trial(). The real migration must produce the same hash, which shows that it is deterministic.
   std::function<Result<TrialReport>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
+  /// Called if those hashes differ. Returns a result of find_migration_difference(). Required with `run_trial`.
+  std::function<Result<std::string>(SnapshotReader& old, const Application&, const Genesis&)> find_difference = {};
 };
 
 struct OfflineUpgrade {

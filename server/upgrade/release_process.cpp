@@ -3,9 +3,11 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <poll.h>
 #include <sched.h>
 
 #include <cerrno>
+#include <chrono>
 #include <cstdlib>
 #include <cstring>
 #include <sstream>
@@ -15,6 +17,7 @@
 #include "base/error.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -29,8 +32,17 @@ constexpr const char* migration_variable = "LOCKSTEP_MIGRATION";        // "RELE
 constexpr const char* reserve_variable = "LOCKSTEP_MIGRATION_RESERVE";  // Version 0.3.0 does not set it.
 // 1 if the task has a copy of the state, and otherwise 0. Version 0.4.0 does not set it.
 constexpr const char* copy_variable = "LOCKSTEP_MIGRATION_COPY";
+// 1 for a comparison, and otherwise 0. Version 0.6.0 ignores it. A comparison therefore sets copy_variable to 0, so
+// that such an executable only repeats its check of the snapshot.
+constexpr const char* comparison_variable = "LOCKSTEP_MIGRATION_COMPARISON";
 constexpr int migration_report_descriptor = 3;
 constexpr int migration_state_descriptor = 4;
+constexpr int compared_snapshot_descriptor = 5;
+
+bool is_variable_on(const char* name) {
+  const char* const value = std::getenv(name);
+  return value != nullptr && value[0] == '1';
+}
 
 /// Prepares the child process and returns its task.
 MigrationTask begin_migration_process(const NodeConfig& config) {
@@ -45,6 +57,7 @@ MigrationTask begin_migration_process(const NodeConfig& config) {
   if (const char* const reserve = std::getenv(reserve_variable))
     task.reserved_bytes = std::strtoull(reserve, nullptr, 10);
   task.is_from_old_node = std::getenv(copy_variable) == nullptr;
+  task.is_comparison = is_variable_on(comparison_variable);
   install_crash_handler();
   MigrationGuard::set_timeout(config.handler_timeout_ms);
   return task;
@@ -72,6 +85,70 @@ Result<ChildProcess> start_without_data_limit(const ChildOptions& options) {
   Result<ChildProcess> child;
   TemporaryDataLimit::exempt(0, [&] { child = ChildProcess::start(options); });
   return child;
+}
+
+Result<ChildProcess> start_migration_process(const ReleaseExecutable& executable, const MigrationTask& task,
+                                             std::vector<ChildOptions::Redirection> descriptors) {
+  std::vector<std::string> arguments = own_arguments();
+  arguments.insert(arguments.begin(), executable.path());
+  descriptors.push_back({STDOUT_FILENO, ChildOptions::null_device});
+  return start_without_data_limit(
+      {.file = executable.descriptor_path(),
+       .arguments = std::move(arguments),
+       .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
+                     fmt::format("{}={}", reserve_variable, task.reserved_bytes),
+                     fmt::format("{}={:d}", copy_variable, task.state != nullptr && !task.is_comparison),
+                     fmt::format("{}={:d}", comparison_variable, task.is_comparison)},
+       .descriptors = std::move(descriptors)});
+}
+
+Result<Descriptor> create_genesis_file(const Genesis& genesis) {
+  Descriptor file = LOCKSTEP_TRY(create_memory_file("genesis"));
+  LOCKSTEP_TRY(write_memory_file(file.get(), encode(genesis)));
+  return file;
+}
+
+Result<void> write_to_parent(std::span<const std::byte> bytes) {
+  while (!bytes.empty()) {
+    const ssize_t written = ::write(migration_report_descriptor, bytes.data(), bytes.size());
+    if (written < 0 && errno != EINTR) return system_failure("write", "the pipe to the upgrade command", errno);
+    if (written > 0) bytes = bytes.subspan(static_cast<std::size_t>(written));
+  }
+  return {};
+}
+
+Result<void> read_from_child(int pipe, std::span<std::byte> into) {
+  while (!into.empty()) {
+    const ssize_t got = ::read(pipe, into.data(), into.size());
+    if (got == 0) return fail(ErrorCode::incomplete, "the second process ended before it finished the migration");
+    if (got < 0 && errno != EINTR) return system_failure("read", "the pipe from the second process", errno);
+    if (got > 0) into = into.subspan(static_cast<std::size_t>(got));
+  }
+  return {};
+}
+
+Result<void> send_converted_image(const MigratedArena& arena) {
+  if (!arena.is_converted) return {};
+  const std::uint64_t bytes = arena.image.size();
+  LOCKSTEP_TRY(write_to_parent(object_bytes(bytes)));
+  return write_to_parent(arena.image);
+}
+
+Result<void> receive_converted_image(int pipe, const ActorType& type, std::vector<std::byte>& image) {
+  std::uint64_t bytes = 0;
+  LOCKSTEP_TRY(read_from_child(pipe, std::as_writable_bytes(std::span(&bytes, 1))));
+  if (bytes == 0 || bytes > type.arena_bytes)
+    return fail(ErrorCode::corrupt, fmt::format("the second process sent a {} of {} bytes", type.name, bytes));
+
+  image.resize(bytes);
+  return read_from_child(pipe, image);
+}
+
+/// Waits until a second after the child's first image. Otherwise a hook could read the same time in both processes.
+void give_child_head_start(int pipe) {
+  pollfd readable{.fd = pipe, .events = POLLIN, .revents = 0};
+  while (::poll(&readable, 1, -1) < 0 && errno == EINTR) continue;
+  std::this_thread::sleep_for(std::chrono::seconds(1));
 }
 
 /// Returns the start of the last crash report, which names the source line, or else the end of the output.
@@ -104,25 +181,29 @@ Result<void> ReleaseProcess::require_installed(std::uint32_t release) {
 }
 
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
-  if (task.state != nullptr) {
+  if (task.state != nullptr && !task.is_comparison) {
     LOCKSTEP_TRY(require_installed(task.release));
-    return run_child(task, task.state->descriptor());
+    return run_child(task, {{migration_state_descriptor, task.state->descriptor()}});
   }
   // Pass the open file, because the node may delete it before the child has started.
   const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
   if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
   LOCKSTEP_TRY(require_installed(task.release));
-  MigrationTask check = task;
-  check.snapshot_path = fmt::format("/proc/self/fd/{}", migration_state_descriptor);
-  return run_child(check, snapshot.get());
+
+  const int snapshot_descriptor = task.is_comparison ? compared_snapshot_descriptor : migration_state_descriptor;
+  std::vector<ChildOptions::Redirection> inputs{{snapshot_descriptor, snapshot.get()}};
+  if (task.is_comparison) inputs.push_back({migration_state_descriptor, task.state->descriptor()});
+  MigrationTask in_child = task;
+  in_child.snapshot_path = fmt::format("/proc/self/fd/{}", snapshot_descriptor);
+  return run_child(in_child, std::move(inputs));
 }
 
 Result<TrialReport> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
-  const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
-  LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
+  const Descriptor input = LOCKSTEP_TRY(create_genesis_file(genesis));
   ReleaseProcess process("");
   process.executable_ = LOCKSTEP_TRY(ReleaseExecutable::own());
-  const UpgradeMessage report = LOCKSTEP_TRY(process.run_child({genesis.release, snapshot_path}, input.get()));
+  const UpgradeMessage report =
+      LOCKSTEP_TRY(process.run_child({genesis.release, snapshot_path}, {{migration_state_descriptor, input.get()}}));
   if (report.header.step == UpgradeStep::failed) return fail(ErrorCode::incompatible, report.record.reason);
 
   TrialReport result{report.record.new_root, {}};
@@ -131,21 +212,38 @@ Result<TrialReport> ReleaseProcess::run_trial(const std::string& snapshot_path, 
   return result;
 }
 
-Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int input) const {
+Result<std::string> ReleaseProcess::find_difference(SnapshotReader& old, const Application& application,
+                                                    const Genesis& genesis) {
+  int ends[2] = {};
+  if (::pipe2(ends, O_CLOEXEC) != 0) return system_failure("create", "a pipe", errno);
+  const Descriptor read_end(ends[0]);
+  Descriptor write_end(ends[1]);
+
+  const Descriptor input = LOCKSTEP_TRY(create_genesis_file(genesis));
+  const ReleaseExecutable executable = LOCKSTEP_TRY(ReleaseExecutable::own());
+  const MigrationTask task{.release = genesis.release, .snapshot_path = old.path(), .is_comparison = true};
+  const ChildProcess child = LOCKSTEP_TRY(start_migration_process(executable, task,
+                                                                  {{STDERR_FILENO, ChildOptions::null_device},
+                                                                   {migration_report_descriptor, write_end.get()},
+                                                                   {migration_state_descriptor, input.get()}}));
+  write_end.reset();
+  give_child_head_start(read_end.get());
+
+  std::vector<std::byte> image;
+  const auto image_of_child = [&](const MigratedArena& actor) -> Result<std::span<const std::byte>> {
+    LOCKSTEP_TRY(receive_converted_image(read_end.get(), *application.actor(actor.actor_type), image));
+    return image;
+  };
+  return find_migration_difference(old, application, genesis, image_of_child);
+}
+
+Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task,
+                                                 std::vector<ChildOptions::Redirection> inputs) const {
   const Descriptor report = LOCKSTEP_TRY(create_memory_file("migration report"));
   const Descriptor errors = LOCKSTEP_TRY(create_memory_file("migration errors"));
-  std::vector<std::string> arguments = own_arguments();
-  arguments.insert(arguments.begin(), executable_->path());
-  auto child = LOCKSTEP_TRY(start_without_data_limit(
-      {.file = executable_->descriptor_path(),
-       .arguments = std::move(arguments),
-       .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
-                     fmt::format("{}={}", reserve_variable, task.reserved_bytes),
-                     fmt::format("{}={:d}", copy_variable, task.state != nullptr)},
-       .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
-                       {STDERR_FILENO, errors.get()},
-                       {migration_report_descriptor, report.get()},
-                       {migration_state_descriptor, input}}}));
+  inputs.push_back({STDERR_FILENO, errors.get()});
+  inputs.push_back({migration_report_descriptor, report.get()});
+  auto child = LOCKSTEP_TRY(start_migration_process(*executable_, task, std::move(inputs)));
   const ExitStatus status = LOCKSTEP_TRY(await_exit(std::move(child)));
   const std::string bytes = read_memory_file(report.get(), 1 << 20);
   if (!bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));
@@ -171,8 +269,7 @@ bool is_migration_process() {
 Result<void> run_migration_process(const Application& application, const NodeConfig& config) {
   MigrationTask task = begin_migration_process(config);
   std::optional<MemorySnapshot> state;
-  const char* const has_copy = std::getenv(copy_variable);
-  if (task.is_final() || (has_copy != nullptr && has_copy[0] == '1'))
+  if (task.is_final() || task.is_comparison || is_variable_on(copy_variable))
     task.state = &state.emplace(MemorySnapshot::adopt(Descriptor(migration_state_descriptor)));
   else
     LOCKSTEP_TRY(cluster::ClusterServices::make(config));  // Checks the key and the certificates.
@@ -187,6 +284,8 @@ Result<void> run_trial_process(const Application& application, const NodeConfig&
   const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(input))));
   PosixDisk disk;
   auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
+  if (task.is_comparison) return visit_migration(old, application, genesis, send_converted_image);
+
   const Result<UpgradeMessage> report = try_snapshot(old, application, genesis);
   if (!report && report.error().code != ErrorCode::incompatible) return std::unexpected(report.error());
   return write_migration_report(report);

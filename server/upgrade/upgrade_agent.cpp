@@ -17,6 +17,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -90,10 +91,11 @@ class MemberMigration {
  private:
   bool start_trial();
   bool start_migration();
-  // The next three functions run on the thread of task_.
+  // The next four functions run on the thread of task_.
   Result<UpgradeMessage> run_trial(const MigrationTask& task);
   Result<void> create_copy();
   Result<UpgradeMessage> run_task(MigrationTask task);
+  Result<std::string> find_difference(MigrationTask task);
   void hold_queries(bool hold);
   void finish(UpgradeMessage result);
 
@@ -191,7 +193,8 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
   }
   UpgradeMessage result = LOCKSTEP_TRY(run_task(task));
   // Two processes have migrated this snapshot. That finds a nondeterministic hook even on a standalone node.
-  if (checked_root) LOCKSTEP_TRY(require_same_migration(*checked_root, result.record.new_root));
+  if (checked_root)
+    LOCKSTEP_TRY(require_same_migration(*checked_root, result.record.new_root, [&] { return find_difference(task); }));
   LOCKSTEP_TRY(copy_->keep_result());
   // The pause begins with another save of all hosted objects.
   if (!env_.config.is_simulated)
@@ -218,10 +221,19 @@ Result<UpgradeMessage> MemberMigration::run_task(MigrationTask task) {
   if (result.record.from != state_.genesis())
     return fail(ErrorCode::incompatible,
                 "the executable cannot read all settings of the data; build it with the running version of lockstep");
-  if (copy_)
+  if (copy_ && !task.is_comparison)
     log(LogLevel::info, "upgrade", "migrated {} {} the pause", pluralize(copy_->copied_actors(), "actor"),
         task.is_final() ? "in" : "before");
   return result;
+}
+
+/// Has the next release migrate the snapshot of `task` again, and compare the result with the migrated copy.
+Result<std::string> MemberMigration::find_difference(MigrationTask task) {
+  task.is_comparison = true;
+  const UpgradeMessage report = LOCKSTEP_TRY(run_task(std::move(task)));
+  if (report.header.step == UpgradeStep::migrated) return report.record.reason;
+  return fail(ErrorCode::incompatible,
+              "the executable cannot compare two migrations; build it with the running version of lockstep");
 }
 
 bool MemberMigration::start_migration() {

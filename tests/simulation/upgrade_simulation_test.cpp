@@ -232,7 +232,9 @@ TEST_CASE("the trial for a node of 0.4.0 finds a hook that keeps data between ac
     LOCKSTEP_TRY(run());
     return fail(ErrorCode::usage, "the trial has passed");
   };
-  CHECK(rollout.upgrade({.release = 2}).contains("not deterministic"));
+  const std::string reason = rollout.upgrade({.release = 2});
+  CHECK_MESSAGE(reason.contains("not deterministic"), reason);
+  CHECK_MESSAGE(reason.contains(".ticks: "), reason);
   hook_fault = HookFault::none;
 }
 
@@ -272,7 +274,7 @@ TEST_CASE("a migration that fails on one member is abandoned, and a later attemp
     rollout.check(1);
   };
   expect("the trial migration failed on node 3", false, HookFault::throws);
-  expect("not deterministic", false, HookFault::counts);
+  expect(".ticks: ", false, HookFault::counts);
   expect("the hook failed", true, HookFault::throws);
   expect("nodes 1 and 3 computed different states", true, HookFault::differs);
   expect("node 3 did not finish the migration", true, HookFault::none, fail(ErrorCode::busy, "hangs"));

@@ -18,6 +18,7 @@
 #include "lockstep/application.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "replay/debugger/migration_difference.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"
@@ -54,7 +55,8 @@ Result<void> try_migration(SnapshotReader& snapshot, const Application& applicat
     plan.warnings.append_range(trial.warnings);
   }
   const Digest root = LOCKSTEP_TRY(migrate_snapshot(snapshot, application, genesis, nullptr)).root;
-  return require_same_migration(trial_root.value_or(root), root);
+  const auto find_difference = [&] { return ReleaseProcess::find_difference(snapshot, application, genesis); };
+  return require_same_migration(trial_root.value_or(root), root, find_difference);
 }
 
 Result<CheckedUpgrade> check_upgrade_from(const Application* application, const std::string& path) {
@@ -437,7 +439,8 @@ struct UpgradeCommand {
       progress->update(bytes);
     };
     PosixDisk disk;
-    return upgrade_offline(disk, config, *application, {dry_run, show, ReleaseProcess::run_trial});
+    return upgrade_offline(disk, config, *application,
+                           {dry_run, show, ReleaseProcess::run_trial, ReleaseProcess::find_difference});
   }
 
   void print_text(const OfflineUpgrade& upgrade) const {

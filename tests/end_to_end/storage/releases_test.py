@@ -283,7 +283,7 @@ def test_untrusted_executables(work, history):
 def test_faulty_hooks(work):
     data, hook = work + "/faulty", Path(work, "hook")
     faults = {
-        "pid": ["not deterministic"],
+        "pid": ["not deterministic", account + ".micros: ", " in one run, ", "no other actor differs"],
         "exit": ["cannot migrate ledger.Branch/0", "call to exit()"],
         "crash": ["cannot migrate ledger.Branch/0", "segmentation fault", "misbehave"],
     }
@@ -307,6 +307,8 @@ def test_faulty_hooks(work):
         hook.write_text(fault)
         for form in (check, ("--data", data, "--dry-run"), ("--data", data)):
             fails(4, phrases, *env, third, "upgrade", *form)
+    hook.write_text("clock")
+    fails(4, faults["pid"], *env, third, "upgrade", *check)
     hook.write_text("hang")
     fails(
         4,

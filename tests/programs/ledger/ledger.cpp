@@ -8,6 +8,7 @@
 
 #include <csignal>
 #include <cstdlib>
+#include <ctime>
 #include <deque>
 #include <fstream>
 #include <mutex>
@@ -68,6 +69,11 @@ std::int64_t misbehave() {
     static std::mutex mutex;
     const std::lock_guard lock(mutex);
     while (hoard.size() < 1024) hoard.emplace_back(1 << 20, 'x');
+  }
+  if (fault == "clock") {
+    const std::time_t now = std::time(nullptr);
+    std::this_thread::sleep_for(std::chrono::milliseconds(1100));  // The next run must read another second.
+    return now;
   }
   return fault == "pid" ? ::getpid() : 0;
 }

@@ -73,8 +73,8 @@ bool has_lasted(bool condition, std::optional<std::int64_t>& since_ns, std::int6
 
 // The functions up to the next section run in jobs.
 
-Result<void> store_gap(BackupStore& store, BackupObject gap, const Position& last) {
-  auto writer = LOCKSTEP_TRY(ObjectWriter::create(std::move(gap)));
+Result<void> store_empty(BackupStore& store, BackupObject object, const Position& last) {
+  auto writer = LOCKSTEP_TRY(ObjectWriter::create(std::move(object)));
   LOCKSTEP_TRY(writer.append("", last));
   return writer.store_in(store);
 }
@@ -89,10 +89,27 @@ Result<void> append_chunk(std::optional<ObjectWriter>& log, const BackupObject& 
 }
 
 /// Decodes a member's reply to a request for the batches from `log.first_batch` on.
-Result<ChunkHeader> check_chunk(const std::string& bytes, const BackupObject& log) {
-  const ChunkHeader header = LOCKSTEP_TRY(Chunk::decode(std::as_bytes(std::span(bytes)))).header;
-  if (header.history == log.history && header.before.index + 1 == log.first_batch) return header;
+Result<Chunk> check_chunk(const std::string& bytes, const BackupObject& log) {
+  Chunk chunk = LOCKSTEP_TRY(Chunk::decode(std::as_bytes(std::span(bytes))));
+  if (chunk.header.history == log.history && chunk.header.before.index + 1 == log.first_batch) return chunk;
   return fail(ErrorCode::incomplete, "the member has sent other batches than were requested");
+}
+
+/// Returns the names of the attachments that describe nothing from batch `first_batch` on.
+std::vector<std::string> attachments_before(const Backup& backup, std::uint64_t first_batch) {
+  const auto is_of_release = [](const BackupObject& each) {
+    return each.kind == StoredKind::release || each.kind == StoredKind::executable;
+  };
+  std::uint64_t oldest_release = 0;
+  for (const BackupObject& each : backup.attachments())
+    if (is_of_release(each) && each.first_batch <= first_batch)
+      oldest_release = std::max(oldest_release, each.label_number());
+
+  std::vector<std::string> names;
+  for (const BackupObject& each : backup.attachments())
+    if (is_of_release(each) ? each.label_number() < oldest_release : each.last.batch < first_batch)
+      names.push_back(each.name());
+  return names;
 }
 
 /// Moves the end of the last gap to `snapshot` if the members have replaced the snapshot at which it ends.
@@ -101,7 +118,7 @@ Result<void> extend_gap(const Backup& backup, BackupStore& store, const BackupOb
   for (const BackupObject& each : backup.objects())
     if (each.kind == StoredKind::gap && each.last.batch > gap.last.batch) gap = each;
   if (gap.last.batch >= snapshot.last.batch || backup.can_restore(gap.last)) return {};
-  return store_gap(
+  return store_empty(
       store, {.kind = gap.kind, .first_batch = gap.first_batch, .history = gap.history, .writer = snapshot.writer},
       snapshot.last);
 }
@@ -130,9 +147,10 @@ Result<void> remove_expired(Backup& backup, BackupStore& store, const BackupObje
     return fail(ErrorCode::corrupt,
                 fmt::format("{}: {}; nothing before it is removed until a later snapshot is old enough",
                             store.path_of(kept.name()), checked->damage));
-  LOCKSTEP_TRY(store_gap(store, start, kept.last));
+  LOCKSTEP_TRY(store_empty(store, start, kept.last));
   LOCKSTEP_TRY(store.remove(snapshots));
   LOCKSTEP_TRY(store.remove(logs));
+  LOCKSTEP_TRY(store.remove(attachments_before(backup, kept.last.batch)));
   log(LogLevel::info, "backup", "removed {} before {}", pluralize(snapshots.size() + logs.size(), "object"),
       kept.last.text());
   return backup.refresh();
@@ -215,14 +233,15 @@ BackupAgent::BackupAgent(BackupEnvironment environment, const BackupPolicy& poli
 bool BackupAgent::poll() {
   if (outcome_) return false;
   now_ns_ = env_.clock.steady_ns();
-  if (stopped_at_ns_ && (!stored_ || now_ns_ >= *stopped_at_ns_ + 5 * second_ns)) {
+  const bool is_complete = has_last_round_ && !find_missing_executable();
+  if (stopped_at_ns_ && (!stored_ || is_complete || now_ns_ >= *stopped_at_ns_ + 5 * second_ns)) {
     finish({});
     return true;
   }
   bool has_moved = poll_archive();
   if (archive_.state == Archive::State::opening) return has_moved;
   for (std::size_t member = 0; member != members_.size() && !outcome_; ++member) has_moved |= poll_report(member);
-  if (!outcome_) has_moved |= poll_tail();
+  if (!outcome_ && !has_last_round_) has_moved |= poll_tail();
   return has_moved;
 }
 
@@ -350,8 +369,7 @@ Result<void> BackupAgent::check_members() {
 bool BackupAgent::poll_tail() {
   using enum Tail::State;
   if (tail_.state == waiting) {
-    const bool has_last_round = stopped_at_ns_ && tail_.began_ns < *stopped_at_ns_;
-    if (now_ns_ < tail_.due_ns && !has_last_round) return false;
+    if (now_ns_ < tail_.due_ns && !stopped_at_ns_) return false;
     begin_round();
     return true;
   }
@@ -392,7 +410,7 @@ void BackupAgent::begin_round() {
 
 void BackupAgent::end_round() {
   tail_.state = Tail::State::waiting;
-  if (stopped_at_ns_ && tail_.began_ns >= *stopped_at_ns_) finish({});
+  has_last_round_ = stopped_at_ns_ && tail_.began_ns >= *stopped_at_ns_;
 }
 
 std::uint64_t BackupAgent::fetched_batch() const {
@@ -430,7 +448,7 @@ void BackupAgent::compare_end() {
   const auto get = request(tail_.member, fmt::format("/backup/log?from={0}&to={0}", end));
   tail_.worker->start([get, object = new_object(StoredKind::log, end), &tail = tail_]() -> Result<void> {
     const std::string bytes = LOCKSTEP_TRY(get());
-    if (!bytes.empty()) tail.chunk = LOCKSTEP_TRY(check_chunk(bytes, object));
+    if (!bytes.empty()) tail.chunk = LOCKSTEP_TRY(check_chunk(bytes, object)).header;
     return {};
   });
 }
@@ -463,10 +481,16 @@ void BackupAgent::fetch_chunk() {
   tail_.worker->start([get, object = new_object(StoredKind::log, next), &tail = tail_]() -> Result<void> {
     const std::string bytes = LOCKSTEP_TRY(get());
     if (bytes.empty()) return {};
-    const ChunkHeader header = LOCKSTEP_TRY(check_chunk(bytes, object));
-    static_cast<void>(append_chunk(tail.merged_log, object, bytes, header));  // Without it, the small logs stay.
-    tail.chunk = header;
-    return append_chunk(tail.log, object, bytes, header);
+    const Chunk chunk = LOCKSTEP_TRY(check_chunk(bytes, object));
+    for (BackupObject& mark : marks_of(chunk)) {
+      mark.history = object.history;
+      mark.writer = object.writer;
+      tail.marks.push_back(std::move(mark));
+    }
+
+    static_cast<void>(append_chunk(tail.merged_log, object, bytes, chunk.header));  // Without it, the small logs stay.
+    tail.chunk = chunk.header;
+    return append_chunk(tail.log, object, bytes, chunk.header);
   });
 }
 
@@ -496,6 +520,7 @@ void BackupAgent::take_chunk(const Result<void>& result) {
 
 void BackupAgent::discard_fetched() {
   tail_.log.reset();
+  tail_.marks.clear();
   tail_.merged_log.reset();
   tail_.merged_logs = 0;
   tail_.fetched.reset();
@@ -504,7 +529,11 @@ void BackupAgent::discard_fetched() {
 void BackupAgent::store_log() {
   LOCKSTEP_ASSERT(tail_.log->object().first_batch == stored_->batch + 1, "a log must continue the end of the backup");
   tail_.state = Tail::State::storing_log;
-  tail_.worker->start([&log = *tail_.log, &store = env_.store] { return log.store_in(store); });
+  tail_.worker->start([&tail = tail_, &store = env_.store]() -> Result<void> {
+    for (; !tail.marks.empty(); tail.marks.pop_back())
+      LOCKSTEP_TRY(store_empty(store, tail.marks.back(), tail.marks.back().last));
+    return tail.log->store_in(store);
+  });
 }
 
 void BackupAgent::take_stored_log(const Result<void>& result) {
@@ -556,7 +585,7 @@ void BackupAgent::begin_gap() {
   tail_.state = Tail::State::storing_gap;
   tail_.gap_end = {newest->snapshot_batch, newest->snapshot_seq, newest->snapshot_time_ns};
   tail_.worker->start(
-      std::bind_front(store_gap, std::ref(env_.store), new_object(StoredKind::gap, next), tail_.gap_end));
+      std::bind_front(store_empty, std::ref(env_.store), new_object(StoredKind::gap, next), tail_.gap_end));
 }
 
 void BackupAgent::take_stored_gap(const Result<void>& result) {
@@ -611,6 +640,7 @@ void BackupAgent::take_archive_result(const Result<void>& result) {
       if (result || archive_.merged_logs.front().has_failed()) archive_.merged_logs.pop_front();
       return archive_.merges.note(result, now_ns_);
     case fetching_hole:
+    case fetching_executable:
     case choosing_snapshot:
     case fetching_snapshot:
     case comparing:
@@ -625,6 +655,7 @@ void BackupAgent::take_archive_result(const Result<void>& result) {
 void BackupAgent::take_opened(const Result<void>& result) {
   if (!result) return finish(result);
   archive_.state = Archive::State::waiting;
+  note_listed_executables();
   const Backup& backup = archive_.backup;
   for (const BackupObject& each : backup.objects()) {
     history_ = each.history;
@@ -642,7 +673,8 @@ void BackupAgent::take_opened(const Result<void>& result) {
 /// Starts the most urgent task. Returns false if there is none.
 bool BackupAgent::begin_task() {
   using enum Archive::State;
-  if (!stored_ || stopped_at_ns_) return false;
+  if (!stored_) return false;
+  if (stopped_at_ns_) return begin_executable();
   if (now_ns_ >= archive_.listing_due_ns || archive_.listed_gaps != gaps_) {
     if (!archive_.listings.is_due(now_ns_)) return false;
     archive_.listed = *stored_;
@@ -673,7 +705,39 @@ bool BackupAgent::begin_task() {
       return true;
     }
   }
-  return false;
+  return begin_executable();
+}
+
+void BackupAgent::note_listed_executables() {
+  const Backup& backup = archive_.backup;
+  archive_.stored_executables.clear();
+  for (const BackupObject& each : backup.attachments())
+    if (each.is_intact(StoredKind::executable)) archive_.stored_executables.insert(each.label);
+
+  archive_.first_batch = 0;
+  for (const BackupObject& each : backup.objects())
+    if (each.kind == StoredKind::gap && each.first_batch == 1)
+      archive_.first_batch = std::max(archive_.first_batch, each.last.batch);
+}
+
+/// Prefers the newest release, because a restore needs its executable.
+std::optional<BackupAgent::Copy> BackupAgent::find_missing_executable() const {
+  for (std::size_t i = 0; i != members_.size(); ++i) {
+    const std::size_t index = (archive_.next_member + i) % members_.size();
+    if (!members_[index].offer) continue;
+
+    for (const OfferedExecutable& each : std::views::reverse(members_[index].offer->executables))
+      if (each.last_batch >= archive_.first_batch && !archive_.stored_executables.contains(each.label()))
+        return Copy{.kind = StoredKind::executable, .member = index, .executable = each};
+  }
+  return std::nullopt;
+}
+
+bool BackupAgent::begin_executable() {
+  if (!archive_.executables.is_due(now_ns_)) return false;
+  archive_.copy = find_missing_executable();
+  if (archive_.copy) archive_.state = Archive::State::fetching_executable;
+  return archive_.copy.has_value();
 }
 
 void BackupAgent::take_listing(const Result<void>& result) {
@@ -681,6 +745,7 @@ void BackupAgent::take_listing(const Result<void>& result) {
   archive_.listing_due_ns = now_ns_;
   archive_.listings.note(result, now_ns_);
   if (!result) return;
+  note_listed_executables();
   if (archive_.listed_gaps == gaps_) {
     const bool is_restorable = archive_.backup.can_restore(archive_.listed);
     if (is_restorable_ && !is_restorable)
@@ -770,6 +835,9 @@ bool BackupAgent::continue_copy() {
     case fetching_hole:
       fetch_hole();
       break;
+    case fetching_executable:
+      fetch_executable();
+      break;
     case choosing_snapshot:
       choose_snapshot();
       break;
@@ -798,12 +866,31 @@ void BackupAgent::fetch_hole() {
     const std::string bytes = LOCKSTEP_TRY(get());
     if (bytes.empty())
       return fail(ErrorCode::incomplete, fmt::format("the member does not have batch {}", object.first_batch));
-    const ChunkHeader header = LOCKSTEP_TRY(check_chunk(bytes, object));
+    const ChunkHeader header = LOCKSTEP_TRY(check_chunk(bytes, object)).header;
     if (header.before != copy.end.value_or(header.before) || header.after.index > copy.last_batch)
       return fail(ErrorCode::corrupt, "the member has sent other batches than were requested");
     copy.end.reset();
     LOCKSTEP_TRY(append_chunk(copy.writer, object, bytes, header));
     copy.end = header.after;
+    return {};
+  });
+}
+
+void BackupAgent::fetch_executable() {
+  Copy& copy = *archive_.copy;
+  BackupObject object = new_object(StoredKind::executable, std::max<std::uint64_t>(copy.executable.first_batch, 1));
+  object.label = copy.executable.label();
+  const auto get = request(copy.member, fmt::format("/backup/executable?release={}&build={}&offset={}",
+                                                    copy.executable.release, copy.executable.build, copy.bytes));
+
+  run(Archive::State::fetching_executable, [get, object, &copy]() -> Result<void> {
+    const std::string part = LOCKSTEP_TRY(get());
+    if (part.empty() || copy.bytes + part.size() > copy.executable.bytes)
+      return fail(ErrorCode::corrupt, "the member's executable does not have the offered size");
+
+    if (!copy.writer) copy.writer.emplace(LOCKSTEP_TRY(ObjectWriter::create(object)));
+    LOCKSTEP_TRY(copy.writer->append(part, {.batch = object.first_batch}));
+    copy.bytes += part.size();
     return {};
   });
 }
@@ -901,7 +988,8 @@ void BackupAgent::take_comparison() {
 
 void BackupAgent::store_copy() {
   Copy& copy = *archive_.copy;
-  LOCKSTEP_ASSERT(copy.end && copy.end == copy.stored_end, "a copy must have the chain hash of the backup");
+  LOCKSTEP_ASSERT(copy.kind == StoredKind::executable || (copy.end && copy.end == copy.stored_end),
+                  "a copy must have the chain hash of the backup");
   const bool ends_gap = copy.kind == StoredKind::snapshot && !is_restorable_;
   run(Archive::State::storing_copy,
       [ends_gap, &writer = *copy.writer, &backup = archive_.backup, &store = env_.store]() -> Result<void> {
@@ -930,6 +1018,9 @@ void BackupAgent::take_copy_step(const Result<void>& result) {
     case fetching_hole:
       if (copy.end->index == copy.last_batch) archive_.state = comparing;
       return;
+    case fetching_executable:
+      if (copy.bytes == copy.executable.bytes) archive_.state = storing_copy;
+      return;
     case choosing_snapshot:
       copy.last_batch = copy.offer.snapshot_batch;
       archive_.state = fetching_snapshot;
@@ -954,13 +1045,18 @@ void BackupAgent::end_copy(const Result<void>& result) {
     if (copy.kind == StoredKind::snapshot) {
       log(LogLevel::info, "backup", "stored the snapshot at {}", object.last.text());
       log_bytes_ = 0;
+    } else if (copy.kind == StoredKind::executable) {
+      log(LogLevel::info, "backup", "stored the executable of release {}", copy.executable.release);
+      archive_.stored_executables.insert(object.label);
     } else {
       log(LogLevel::info, "backup", "stored the missing batches {} to {}", object.first_batch, object.last.batch);
     }
   } else {
     archive_.next_member = copy.member + 1;
   }
-  Attempts& attempts = copy.kind == StoredKind::snapshot ? archive_.snapshots : archive_.holes;
+  Attempts& attempts = copy.kind == StoredKind::snapshot ? archive_.snapshots
+                       : copy.kind == StoredKind::log    ? archive_.holes
+                                                         : archive_.executables;
   attempts.note(result, now_ns_);
   archive_.copy.reset();
   archive_.state = Archive::State::waiting;

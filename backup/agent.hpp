@@ -12,11 +12,12 @@
 ///     archive  opening ─▶ waiting ─▶ listing ─▶ removing
 ///                                 ├─▶ storing_merged_log
 ///                                 ├─▶ fetching_hole ─────────────────────────────────────┐
+///                                 ├─▶ fetching_executable ─▶ storing_copy                │
 ///                                 └─▶ choosing_snapshot ─▶ fetching_snapshot ─▶ awaiting_logs ─▶ comparing ─▶
 ///                                 storing_copy
 ///
 /// Invariant: a log or snapshot is stored only if its chain hash matches that of the objects next to it. A backup thus
-/// never mixes two histories, even if the cluster was cut back.
+/// never mixes two histories, even if the cluster was cut back. The marks of a log (marks_of()) are stored before it.
 ///
 /// Every error is retried, except those that need an operator: the backup cannot be listed at the start, the members
 /// keep rejecting the token, or their history is not the backup's. Single-threaded.
@@ -25,6 +26,7 @@
 #include <list>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -74,7 +76,8 @@ class BackupAgent {
 
   /// Returns true if it has made progress. Call it every few milliseconds, until outcome() is set.
   bool poll();
-  /// Makes the agent copy the newest batches once more and then end. That takes at most five seconds.
+  /// Makes the agent copy the newest batches once more, and any missing executable, and then end. That
+  /// takes at most five seconds.
   void stop();
   /// Is set once the agent has ended. Jobs may still be running then.
   [[nodiscard]] const std::optional<Result<void>>& outcome() const { return outcome_; }
@@ -128,15 +131,17 @@ class BackupAgent {
     std::optional<ChunkHeader> chunk;
     std::optional<ObjectWriter> log;
     std::optional<ObjectWriter> merged_log;
+    std::vector<BackupObject> marks;  ///< Those of `log` that are not stored yet.
     std::unique_ptr<BackupWorker> worker;
   };
 
-  /// A snapshot, or a log that fills a hole, on its way from a member to the store.
+  /// A snapshot, an executable, or a log that fills a hole, on its way from a member to the store.
   struct Copy {
     BackupObject::Kind kind;
     std::size_t member;
     Position after = {};  ///< For a log, the position before the hole.
     std::uint64_t last_batch = 0;
+    OfferedExecutable executable = {};
     int failures = 0;  ///< Of the current step.
     std::int64_t resume_at_ns = INT64_MIN;
     std::int64_t give_up_at_ns = 0;
@@ -158,6 +163,7 @@ class BackupAgent {
       removing,
       storing_merged_log,
       fetching_hole,
+      fetching_executable,
       choosing_snapshot,
       fetching_snapshot,
       awaiting_logs,
@@ -183,6 +189,9 @@ class BackupAgent {
     Attempts merges{"store a merged log"};
     Attempts holes{"replace a lost log"};
     Attempts snapshots{"store a snapshot"};
+    Attempts executables{"store an executable"};
+    std::set<std::string> stored_executables = {};  ///< Their labels.
+    std::uint64_t first_batch = 0;                  ///< Where the backup begins. Earlier releases need no executable.
     std::unique_ptr<BackupWorker> worker = {};
   };
 
@@ -218,11 +227,15 @@ class BackupAgent {
   void take_archive_result(const Result<void>& result);
   void take_opened(const Result<void>& result);
   bool begin_task();
+  void note_listed_executables();
   void take_listing(const Result<void>& result);
   void begin_removal();
   [[nodiscard]] std::optional<Backup::Hole> find_hole(const BackupOffer& offer) const;
   [[nodiscard]] bool is_snapshot_due(const BackupOffer& offer) const;
+  [[nodiscard]] std::optional<Copy> find_missing_executable() const;
+  bool begin_executable();
   bool continue_copy();
+  void fetch_executable();
   void fetch_hole();
   void choose_snapshot();
   void fetch_snapshot();
@@ -237,6 +250,7 @@ class BackupAgent {
   const BackupPolicy policy_;
   std::int64_t now_ns_ = 0;
   std::optional<std::int64_t> stopped_at_ns_;
+  bool has_last_round_ = false;  // The tail has ended a round that began after stop().
   std::optional<Result<void>> outcome_;
 
   std::optional<std::uint64_t> history_;

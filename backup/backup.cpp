@@ -19,8 +19,11 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/repair/slice.hpp"
+#include "replay/core/history_file.hpp"
 #include "replay/core/journal_range.hpp"
+#include "replay/core/release_executable.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/core/upgrade_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
@@ -28,7 +31,7 @@ namespace {
 
 using ObjectKind = BackupObject::Kind;
 
-constexpr std::string_view object_kind_names[] = {"gap", "log", "snapshot"};
+constexpr std::string_view object_kind_names[] = {"gap", "log", "snapshot", "release", "executable", "skip", "break"};
 constexpr std::size_t object_block_bytes = 1U << 20U;
 
 std::unexpected<Error> damaged(std::string why) {
@@ -40,9 +43,9 @@ std::unexpected<Error> damaged(std::string why) {
 // Objects.
 
 std::string BackupObject::name() const {
-  return fmt::format("{}-{:012}-{:012}-{}-{}-{:016x}-{}-{:016x}-{:04x}.zst",
+  return fmt::format("{}-{:012}-{:012}-{}-{}-{:016x}-{}-{:016x}-{:04x}{}{}.zst",
                      object_kind_names[std::to_underlying(kind)], first_batch, last.batch, last.seq, last.time_ns,
-                     history, bytes, hash, writer);
+                     history, bytes, hash, writer, label.empty() ? "" : "-", label);
 }
 
 std::optional<BackupObject> BackupObject::parse(const std::string& name) {
@@ -54,8 +57,40 @@ std::optional<BackupObject> BackupObject::parse(const std::string& name) {
   std::sscanf(&name[dash], "-%" SCNu64 "-%" SCNu64 "-%" SCNu64 "-%" SCNd64 "-%" SCNx64 "-%" SCNu64 "-%" SCNx64 "-%hx",
               &object.first_batch, &object.last.batch, &object.last.seq, &object.last.time_ns, &object.history,
               &object.bytes, &object.hash, &object.writer);
+  if (object.is_attachment()) object.label = name.substr(name.rfind('-') + 1, name.rfind('.') - name.rfind('-') - 1);
+
+  const bool has_valid_label = object.label.find_first_not_of("0123456789abcdef.") == std::string::npos;
   const bool is_valid = object.name() == name && object.first_batch != 0 && object.first_batch <= object.last.batch;
-  return is_valid ? std::optional(object) : std::nullopt;
+  return is_valid && has_valid_label ? std::optional(object) : std::nullopt;
+}
+
+std::uint64_t BackupObject::label_number() const {
+  return parse_decimal<std::uint64_t>(label.substr(0, label.find('.'))).value_or(0);
+}
+
+HistoryBreak BackupObject::marked_break() const {
+  const auto last_batch = parse_decimal<std::uint64_t>(label.substr(label.find('.') + 1));
+  return {first_batch - 1, label_number(), last_batch.value_or(last.batch)};
+}
+
+std::vector<BackupObject> marks_of(const Chunk& chunk) {
+  std::vector<BackupObject> marks;
+  for (const Chunk::Batch& batch : chunk.batches) {
+    const Position end = Position::after(position_after(batch.header));
+    const auto add = [&](ObjectKind kind, std::uint64_t first_batch, std::string label) {
+      marks.push_back({.kind = kind, .first_batch = first_batch, .last = end, .label = std::move(label)});
+    };
+
+    if (const auto activation = activation_in(batch.view()).value_or(std::nullopt))
+      add(ObjectKind::release, end.batch, std::to_string(activation->to.release));
+    for (const Skip& skip : chunk.skips)
+      if (skip.invocation.batch == end.batch) add(ObjectKind::skip, end.batch, skip.invocation.text());
+    for (RecordCursor records(batch.payload); const auto record = records.next();)
+      if (const auto found = break_in(*record))
+        add(ObjectKind::history_break, found->equal_batch + 1,
+            fmt::format("{}.{}", found->equal_seq, found->last_batch));
+  }
+  return marks;
 }
 
 ObjectWriter::ObjectWriter(BackupObject object, Descriptor file)
@@ -133,6 +168,7 @@ bool Backup::is_at(const std::string& location) {
 Result<void> Backup::refresh() {
   const auto files = LOCKSTEP_TRY(store_->list());
   std::map<std::string, std::string> known_damage;
+  objects_.append_range(std::exchange(attachments_, {}));
   for (const BackupObject& object : objects_)
     if (!object.damage.empty()) known_damage[object.name()] = object.damage;
   objects_.clear();
@@ -162,7 +198,19 @@ Result<void> Backup::refresh() {
   std::ranges::sort(objects_, {}, [](const BackupObject& each) {
     return std::tuple(each.first_batch, each.kind, ~each.last.batch, each.writer, each.hash);
   });
+  std::ranges::copy_if(objects_, std::back_inserter(attachments_), &BackupObject::is_attachment);
+  std::erase_if(objects_, std::mem_fn(&BackupObject::is_attachment));
   return {};
+}
+
+BackupObject* Backup::find_listed(const std::string& name) {
+  const std::optional<BackupObject> wanted = BackupObject::parse(name);
+  if (!wanted) return nullptr;
+
+  std::vector<BackupObject>& listed = wanted->is_attachment() ? attachments_ : objects_;
+  const auto nearby = std::ranges::equal_range(listed, wanted->first_batch, {}, &BackupObject::first_batch);
+  const auto found = std::ranges::find(nearby, name, &BackupObject::name);
+  return found == nearby.end() ? nullptr : &*found;
 }
 
 Position Backup::end() const {
@@ -178,8 +226,7 @@ Position Backup::intact_end() const {
 }
 
 void Backup::note_replaced(const BackupObject& object) {
-  const auto found = std::ranges::find(objects_, object.name(), &BackupObject::name);
-  if (found != objects_.end()) found->damage.clear();
+  if (BackupObject* const found = find_listed(object.name())) found->damage.clear();
 }
 
 std::vector<BackupObject> Backup::logs_after(std::uint64_t batch) const {
@@ -276,20 +323,17 @@ Result<bool> Backup::read_each(std::span<const BackupObject> objects,
     }
     const Result<std::string> directory = store_->fetch(names, scratch_);
     for (const std::string& name : names) {
-      const auto find = [&] { return std::ranges::find(objects_, name, &BackupObject::name); };
       const std::string path = directory.value_or("") + "/" + name;
       const Result<void> done = directory ? read(objects.front(), path) : std::unexpected(directory.error());
       objects = objects.subspan(1);
       if (done) continue;
       if (done.error().code == ErrorCode::corrupt) {
-        if (find() != objects_.end()) find()->damage = done.error().message;
+        if (BackupObject* const listed = find_listed(name)) listed->damage = done.error().message;
         return false;
       }
       // `backup` removes the logs that it has merged.
       LOCKSTEP_TRY(refresh());
-      const auto is_listed = [&](const std::string& each) {
-        return std::ranges::count(objects_, each, &BackupObject::name);
-      };
+      const auto is_listed = [&](const std::string& each) { return find_listed(each) != nullptr; };
       if (directory ? is_listed(name) : std::ranges::all_of(names, is_listed)) return std::unexpected(done.error());
       return false;
     }
@@ -370,10 +414,7 @@ Result<void> Backup::check(std::vector<BackupObject> objects) {
   };
   std::erase_if(objects, [](const BackupObject& each) { return !each.damage.empty(); });
   while (!LOCKSTEP_TRY(read_each(std::span(objects).subspan(next), read))) {
-    const auto was_removed = [&](const BackupObject& each) {
-      const auto listed = std::ranges::equal_range(objects_, each.first_batch, {}, &BackupObject::first_batch);
-      return std::ranges::count(listed, each.name(), &BackupObject::name) == 0;
-    };
+    const auto was_removed = [&](const BackupObject& each) { return find_listed(each.name()) == nullptr; };
     objects.erase(objects.begin(), objects.begin() + static_cast<std::ptrdiff_t>(next));
     next = 0;
     std::erase_if(objects, was_removed);
@@ -415,12 +456,37 @@ Result<std::optional<JournalPosition>> Backup::read_position(std::uint64_t batch
   }
 }
 
+Result<bool> Backup::copy_out(const BackupObject& object, const std::string& target) {
+  ScratchDisk disk;
+  const auto copy = [&](const BackupObject&, const std::string& path) -> Result<void> {
+    const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, target, OpenMode::append));
+    std::uint64_t offset = 0;
+    LOCKSTEP_TRY(decompress(object, path, [&](std::span<const std::byte> part) -> Result<void> {
+      if (object.kind == ObjectKind::executable && offset + part.size() > max_executable_bytes)
+        return damaged("it is too large for an executable");
+      return disk.write(file.id(), std::exchange(offset, offset + part.size()), part);
+    }));
+    if (object.kind != ObjectKind::snapshot) return {};
+
+    const auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, target));
+    if (Position::after(position_of(reader.header())) == object.last) return {};
+    return damaged("it does not hold the state in its name");
+  };
+
+  const Result<bool> is_read = read_each({&object, 1}, copy);
+  if (!is_read.value_or(false)) static_cast<void>(disk.remove(target));
+  return is_read;
+}
+
 class Backup::Extractor {
  public:
   Extractor(Backup& backup, const Extraction& wanted, const std::string& directory)
       : backup_(backup), wanted_(wanted), directory_(directory) {}
 
   Result<void> run() {
+    for (const BackupObject& each : backup_.attachments_)
+      if (each.kind == ObjectKind::history_break) breaks_.push_back(each.marked_break());
+
     LOCKSTEP_TRY(disk_.make_directory(directory_));
     while (!LOCKSTEP_TRY(begin())) continue;
     LOCKSTEP_TRY(copy_logs());
@@ -431,6 +497,7 @@ class Backup::Extractor {
         if (each.is_intact(ObjectKind::snapshot) && each.last.batch >= activation &&
             each.last.batch <= position_.batch && LOCKSTEP_TRY(copy_snapshot(each)))
           break;
+    LOCKSTEP_TRY(write_history());
     return journal_->finish(snapshot_ ? &*snapshot_ : nullptr);
   }
 
@@ -479,20 +546,21 @@ class Backup::Extractor {
   }
 
   Result<bool> copy_snapshot(const BackupObject& snapshot) {
-    const std::string target = directory_ + "/" + snapshot_name(snapshot.last.batch);
-    const auto copy = [&](const BackupObject&, const std::string& path) -> Result<void> {
-      const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, target, OpenMode::append));
-      std::uint64_t offset = 0;
-      LOCKSTEP_TRY(backup_.decompress(snapshot, path, [&](std::span<const std::byte> part) {
-        return disk_.write(file.id(), std::exchange(offset, offset + part.size()), part);
-      }));
-      const auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk_, target));
-      if (Position::after(position_of(reader.header())) == snapshot.last) return {};
-      return damaged("it does not hold the state in its name");
-    };
-    const bool is_read = LOCKSTEP_TRY(backup_.read_each({&snapshot, 1}, copy));
-    if (!is_read) static_cast<void>(disk_.remove(target));
-    return is_read;
+    return backup_.copy_out(snapshot, directory_ + "/" + snapshot_name(snapshot.last.batch));
+  }
+
+  /// Lists the breaks of the whole backup, because the copy may lack their records, and any wanted part before a gap.
+  Result<void> write_history() {
+    HistoryFile content;
+    for (const HistoryBreak& range : breaks_)
+      if (!std::ranges::contains(content.breaks, range, &KnownBreak::range)) content.breaks.push_back({range});
+
+    const std::vector<Range> ranges = backup_.ranges();
+    if (wanted_.from.is_start() && !ranges.empty() && ranges.front().first.batch < range_.first.batch)
+      content.gaps.emplace_back(ranges.front().first.seq + 1, range_.first.seq,
+                                "the backup has a gap before seq " + std::to_string(range_.first.seq + 1) +
+                                    "; `info` lists the earlier ranges, and --to selects one");
+    return write_history_file(disk_, directory_, content);
   }
 
   Result<void> copy_logs() {
@@ -538,13 +606,19 @@ class Backup::Extractor {
       position_ = Position::after(before);
       if (is_activation) activations_.push_back(position_.batch);
       if (is_activation || !is_quiet(batch.view())) lacks_manifest_ = is_activation;
+      for (RecordCursor records(batch.payload); const auto record = records.next();)
+        if (const auto found = break_in(*record)) breaks_.push_back(*found);
       for (const Skip& skip : chunk.skips) {
         if (!skip.overlaps(position_.batch, position_.batch) || std::ranges::count(stored_skips_, skip) != 0) continue;
         LOCKSTEP_TRY(store_skip(disk_, directory_, skip));
         stored_skips_.push_back(skip);
       }
+
+      // A hash in a break may belong to the state that the break has discarded.
+      const auto covers = [this](const HistoryBreak& each) { return each.covers(position_.batch); };
       for (; checkpoint != chunk.checkpoints.end() && checkpoint->batch <= position_.batch; ++checkpoint)
-        if (checkpoint->batch == position_.batch) LOCKSTEP_TRY(add_hashes(*checkpoint));
+        if (checkpoint->batch == position_.batch && std::ranges::none_of(breaks_, covers))
+          LOCKSTEP_TRY(add_hashes(*checkpoint));
     }
     return {};
   }
@@ -574,6 +648,7 @@ class Backup::Extractor {
   bool is_exhausted_ = false;    // Only an activation is left, and the backup lacks the manifest of its release.
   bool lacks_manifest_ = false;  // No batch since the last activation names the manifest of the new release.
   std::vector<std::uint64_t> activations_;
+  std::vector<HistoryBreak> breaks_;  // A backup of version 0.6 has no attachments, so the records count too.
   std::vector<Skip> stored_skips_;
   std::optional<SnapshotReader> snapshot_;
   std::optional<JournalBuilder> journal_;

@@ -3,12 +3,22 @@
 /// A backup is a set of immutable objects in a BackupStore. Each is one zstd frame (RFC 8878). Its name describes it,
 /// so a listing alone shows what can be restored:
 ///
-///     KIND-FIRST_BATCH-LAST_BATCH-LAST_SEQ-LAST_TIME_NS-HISTORY-BYTES-HASH-WRITER.zst
+///     KIND-FIRST_BATCH-LAST_BATCH-LAST_SEQ-LAST_TIME_NS-HISTORY-BYTES-HASH-WRITER[-LABEL].zst
 ///
 /// A `log` holds consecutive chunks (backup/chunk.hpp). A `snapshot` holds a snapshot file. A `gap` is
 /// empty, and records that the backup does not cover its batches and continues with a snapshot. A gap from batch 1
 /// marks where the backup begins. Logs may overlap, because small ones are merged and because two processes may write
-/// at once. Blocking; not thread-safe.
+/// at once.
+///
+/// The other kinds are *attachments*. They have a label, and no restore of a state needs them:
+///
+///     KIND        FIRST_BATCH             LAST_*             LABEL            Content
+///     release     its activation          the same           RELEASE          none
+///     executable  that of its release     the same batch     RELEASE.BUILD    the file
+///     skip        the skipped batch       the same           its invocation   none
+///     break       the first that changed  its record         EQUAL_SEQ.LAST_BATCH of the HistoryBreak
+///
+/// Blocking; not thread-safe.
 
 #include <functional>
 #include <memory>
@@ -27,7 +37,7 @@ struct ZSTD_CCtx_s;
 namespace lockstep {
 
 struct BackupObject {
-  enum class Kind { gap, log, snapshot };
+  enum class Kind { gap, log, snapshot, release, executable, skip, history_break };
 
   Kind kind = Kind::log;
   std::uint64_t first_batch = 0;  ///< For a snapshot, the same as `last.batch`.
@@ -36,6 +46,7 @@ struct BackupObject {
   std::uint64_t bytes = 0;
   std::uint64_t hash = 0;    ///< XXH3-64 of each MiB of the file, seeded with that of the previous one.
   std::uint16_t writer = 0;  ///< Random, so that two processes do not write the same file.
+  std::string label = {};    ///< Digits, lower-case letters and dots.
   // The other fields are not part of the name.
   std::string damage = {};     ///< Why the object cannot be used, as far as that is known.
   std::int64_t stored_ns = 0;  ///< See BackupStore::File.
@@ -43,7 +54,15 @@ struct BackupObject {
   [[nodiscard]] std::string name() const;
   [[nodiscard]] static std::optional<BackupObject> parse(const std::string& name);
   [[nodiscard]] bool is_intact(Kind wanted) const { return kind == wanted && damage.empty(); }
+  [[nodiscard]] bool is_attachment() const { return kind > Kind::snapshot; }
+  /// Returns the number that the label starts with, or 0.
+  [[nodiscard]] std::uint64_t label_number() const;
+  /// Requires Kind::history_break.
+  [[nodiscard]] HistoryBreak marked_break() const;
 };
+
+/// Returns the attachments that mark the releases, skips and breaks of `chunk`. They lack the history and the writer.
+[[nodiscard]] std::vector<BackupObject> marks_of(const Chunk& chunk);
 
 /// Compresses the contents of an object into a temporary file.
 class ObjectWriter {
@@ -127,8 +146,10 @@ class Backup {
 
   /// Lists the store again.
   [[nodiscard]] Result<void> refresh();
-  /// Sorted by first batch.
+  /// Sorted by first batch, and without the attachments.
   [[nodiscard]] const std::vector<BackupObject>& objects() const { return objects_; }
+  /// Sorted by first batch. Two processes may have stored the same one.
+  [[nodiscard]] const std::vector<BackupObject>& attachments() const { return attachments_; }
   [[nodiscard]] const std::vector<BackupStore::File>& unfinished() const { return unfinished_; }
   /// Returns the latest position of any object, intact or not.
   [[nodiscard]] Position end() const;
@@ -153,6 +174,10 @@ class Backup {
   /// Forgets what is known of an object's damage, because it has been stored again.
   void note_replaced(const BackupObject& object);
 
+  /// Writes the content of a snapshot or an executable to the new file `target`. Returns false if the object is damaged
+  /// or has been removed.
+  [[nodiscard]] Result<bool> copy_out(const BackupObject& object, const std::string& target);
+
   /// Creates the data directory `directory` with the latest snapshot before `from` and the batches up to the first
   /// recorded hashes after `to`. Uses another object in place of a damaged one if possible. Otherwise fails with
   /// ErrorCode::corrupt, and says what can be restored.
@@ -167,12 +192,14 @@ class Backup {
       const std::function<Result<void>(const BackupObject&, const std::string&)>& read);
   [[nodiscard]] Result<void> decompress(const BackupObject& object, const std::string& path, const Receive& receive);
   [[nodiscard]] Result<void> read_chunks(const BackupObject& log, const std::string& path, const ReceiveChunk& receive);
+  [[nodiscard]] BackupObject* find_listed(const std::string& name);
   [[nodiscard]] std::unexpected<Error> unavailable(const std::string& what) const;
 
   BackupStore* store_;
   std::string scratch_;
   OnProgress on_progress_;
   std::vector<BackupObject> objects_;
+  std::vector<BackupObject> attachments_;
   std::vector<BackupStore::File> unfinished_;
   std::uint64_t read_bytes_ = 0;
 };

@@ -11,6 +11,7 @@
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "lockstep/group_link.hpp"
 #include "replay/core/replay_start.hpp"
+#include "replay/debugger/verified_queue.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -109,6 +110,9 @@ class Restorer {
   }
 
  private:
+  using Difference = std::pair<LoggedRequest, RequestOutcome>;
+  using Differences = VerifiedQueue<Difference>;
+
   Result<void> replay_to(const Position& target, const std::string& snapshot_file) {
     replies_.reset();
     replayer_.reset();
@@ -156,9 +160,7 @@ class Restorer {
     const Genesis& genesis = replayer_->genesis();
     if (plan_.first_changed <= position_.index) {
       auto frozen = SnapshotReader::open(disk, scratch_snapshot(position_.index - 1));
-      if (!frozen)
-        return fail(ErrorCode::incomplete,
-                    "the restore needs the executables of earlier releases; pass --releases DIR");
+      if (!frozen) return fail(ErrorCode::incomplete, "the restore needs the executables of the earlier releases");
       auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, options_.scratch, position_.index));
       const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(*frozen, application_, genesis, &writer));
       LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, position_, application_));
@@ -179,6 +181,11 @@ class Restorer {
   Result<void> run_changed_batches(std::uint64_t last) {
     OriginalRun original(replayer_->execution());
     ChangedRun changed(*changed_, original);
+    const auto report = [this](const Difference& each) { options_.on_difference(each.first, each.second); };
+    Differences differences(*replayer_, false, report, [&](Difference& each) {
+      each.first.outcome = {"unknown"};
+      report(each);
+    });
     std::vector<std::pair<BatchHeader, std::vector<std::byte>>> group;
     const auto remember = [&](const BatchView& batch) {
       original.expect(batch, 0, plan_.end.seq);
@@ -191,10 +198,13 @@ class Restorer {
         execute({&header, payload});
       }
       group.clear();
-      return compare(original, changed, false);
+      return compare(original, changed, false, differences);
     };
     LOCKSTEP_TRY(replay_in_groups(*replayer_, last, remember, run_group));
-    return compare(original, changed, true);
+    LOCKSTEP_TRY(compare(original, changed, true, differences));
+
+    differences.release_all(LOCKSTEP_TRY(replayer_->verify_here()));
+    return {};
   }
 
   /// Cuts a batch at the end of the restore, and disables the requests to leave out. They keep their sequence numbers,
@@ -233,7 +243,7 @@ class Restorer {
   }
 
   /// Reports and forgets the requests that have an outcome in both runs, or all of them at the end.
-  Result<void> compare(RequestLog& original, RequestLog& changed, bool is_end) const {
+  Result<void> compare(RequestLog& original, RequestLog& changed, bool is_end, Differences& differences) const {
     Result<void> result;
     std::erase_if(original.requests(), [&](const auto& each) {
       if (!result) return false;
@@ -242,7 +252,7 @@ class Restorer {
       const RequestOutcome now = other == changed.requests().end() ? RequestOutcome{"left_out"} : other->second.outcome;
       if (!is_end && (request.outcome.is_pending() || now.is_pending())) return false;
       // The client of a request that was still pending had been told nothing.
-      if (now != request.outcome && !request.outcome.is_pending()) options_.on_difference(request, now);
+      if (now != request.outcome && !request.outcome.is_pending()) differences.add(request.batch, {request, now});
       if (loses_link_entries(request, now)) result = lost_delivery(request);
       changed.requests().erase(seq);
       return true;

@@ -34,7 +34,7 @@ struct RestoreOptions {
   std::string to;       ///< An existing directory, which receives the result.
   std::string scratch;  ///< An existing directory. The releases pass the changed state to each other in it.
   /// Called for each request that now has another outcome than the one in `original`. One that was left out has the
-  /// kind "left_out".
+  /// kind "left_out". If the replay has differed from the recorded hashes, `original` has the kind "unknown".
   std::function<void(const LoggedRequest& original, const RequestOutcome& now)> on_difference;
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Called if the replay differs from the recorded hashes. Returns true if the restore may continue with a break.

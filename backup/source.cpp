@@ -1,23 +1,39 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "backup/source.hpp"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <chrono>
 
 #include "backup/chunk.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "replay/core/releases.hpp"
 
 namespace lockstep {
 
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(OfferedExecutable, release, build, bytes, first_batch, last_batch)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(BackupOffer, history, first_batch, last_batch, frozen_batch, snapshot_batch,
-                                   snapshot_seq, snapshot_time_ns, snapshot_bytes, needed_snapshot)
+                                   snapshot_seq, snapshot_time_ns, snapshot_bytes, needed_snapshot, executables)
+
+std::string BackupOffer::encode() const {
+  return json_text(*this);
+}
 
 Result<BackupOffer> BackupOffer::decode(std::string_view text) {
   try {
     nlohmann::json offer = parse_json(text);
-    offer.emplace("needed_snapshot", 0);  // Version 0.4.0 does not send this field.
-    return offer.get<BackupOffer>();
+    offer.emplace("needed_snapshot", 0);                    // Version 0.4.0 does not send this field.
+    offer.emplace("executables", nlohmann::json::array());  // Nor does version 0.6.0 send this one.
+    BackupOffer decoded = offer.get<BackupOffer>();
+
+    // The build becomes part of a file name.
+    std::erase_if(decoded.executables, [](const OfferedExecutable& each) {
+      return each.bytes > max_executable_bytes || each.build.size() > 32 ||
+             each.build.find_first_not_of("0123456789abcdef") != std::string::npos;
+    });
+    return decoded;
   } catch (const nlohmann::json::exception&) {
     return fail(ErrorCode::incomplete, "the reply is not from a lockstep node");
   }
@@ -40,11 +56,13 @@ Result<std::string> BackupSource::answer(std::string_view path, std::map<std::st
     if (number("take_snapshot") == 1U && node_.snapshots != nullptr) node_.snapshots->request_snapshot();
     const BackupOffer offered = LOCKSTEP_TRY(offer());
     if (number("keep_snapshot") == 1U) LOCKSTEP_TRY(keep_snapshot(offered.snapshot_batch));
-    return json_text(offered);
+    return offered.encode();
   }
   if (path == "/backup/log" && number("from") > 0U) return read_log(*number("from"), number("to").value_or(UINT64_MAX));
   if (path == "/backup/snapshot" && number("batch") && number("offset"))
     return read_snapshot(*number("batch"), *number("offset"));
+  if (path == "/backup/executable" && number("offset"))
+    return read_executable(parameters["release"] + '.' + parameters["build"], *number("offset"));
   return fail(ErrorCode::usage, "use `lockstep backup` to read these endpoints");
 }
 
@@ -111,6 +129,8 @@ Result<BackupOffer> BackupSource::offer() {
   offer.last_batch = last_batch();
   offer.frozen_batch = node_.genesis.frozen_batch;
   offer.needed_snapshot = node_.execution.snapshots()->needed.load(std::memory_order_relaxed);
+  offer.executables.clear();
+  for (const OpenExecutable& each : executables()) offer.executables.push_back(each.offered);
   lock.lock();
   offer_ = offer;
   offered_segment_ = state.oldest_segment_id;
@@ -229,6 +249,41 @@ Result<std::string> BackupSource::read_snapshot(std::uint64_t batch, std::uint64
   const std::uint64_t size = LOCKSTEP_TRY(disk_.size(file->id()));
   std::string part(std::min<std::uint64_t>(size - std::min(offset, size), snapshot_part_bytes), '\0');
   part.resize(LOCKSTEP_TRY(disk_.read(file->id(), offset, std::as_writable_bytes(std::span(part)))));
+  return part;
+}
+
+/// Opens this executable, and the local ones of the earlier releases. They stay open, so a deployment that replaces a
+/// file cannot change it during a copy.
+const std::vector<BackupSource::OpenExecutable>& BackupSource::executables() {
+  std::call_once(executables_once_, [this] {
+    if (node_.disk != nullptr) return;
+    HistoryFile recorded = read_history_file(disk_, node_.directory).value_or(HistoryFile{});
+    if (!recorded.is_local) recorded.paths = {};
+
+    for (const Release& release : read_releases(disk_, node_.directory).value_or(std::vector{Release{node_.genesis}})) {
+      auto file = ReleaseExecutable::find(recorded.paths, release.genesis.executable_number()).value_or(std::nullopt);
+      if (release.genesis.release == node_.genesis.release)
+        if (auto own = ReleaseExecutable::own()) file = std::move(*own);
+      if (!file) continue;
+
+      const OfferedExecutable offered{release.genesis.release, file->build().text(), file->bytes(),
+                                      release.first_batch(), release.last_batch()};
+      executables_.emplace_back(offered, std::move(*file));
+    }
+  });
+  return executables_;
+}
+
+Result<std::string> BackupSource::read_executable(const std::string& label, std::uint64_t offset) {
+  const auto& all = executables();
+  const auto found = std::ranges::find(all, label, [](const OpenExecutable& each) { return each.offered.label(); });
+  if (found == all.end()) return fail(ErrorCode::incomplete, "the node no longer has that executable");
+
+  std::string part(snapshot_part_bytes, '\0');
+  const auto start = static_cast<off_t>(std::min(offset, found->offered.bytes));
+  const ssize_t bytes = ::pread(found->file.descriptor(), part.data(), part.size(), start);
+  if (bytes < 0) return system_failure("read", found->file.path(), errno);
+  part.resize(static_cast<std::size_t>(bytes));
   return part;
 }
 

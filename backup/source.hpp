@@ -8,6 +8,7 @@
 ///     GET /backup?keep_snapshot=1                                  returns a BackupOffer, and keeps its snapshot
 ///     GET /backup/log?from=BATCH[&to=BATCH]                        returns a chunk (backup/chunk.hpp)
 ///     GET /backup/snapshot?batch=BATCH&offset=BYTES                returns a part of a snapshot file
+///     GET /backup/executable?release=N&build=ID&offset=BYTES       returns a part of an offered executable
 ///
 /// A batch is served once this node has executed and stored it. A checkpoint also waits until a majority has the same
 /// hashes. The node keeps the batches after `stored`, up to [backup] keep_bytes. A snapshot that is being copied
@@ -19,11 +20,13 @@
 #include <mutex>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/clock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
+#include "replay/core/release_executable.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
@@ -35,6 +38,18 @@ inline constexpr std::size_t full_chunk_bytes = 4U << 20U;
 
 /// A reply of /backup/snapshot has at most this size. Even a slow link carries it before the snapshot is released.
 inline constexpr std::size_t snapshot_part_bytes = 1U << 20U;
+
+/// The executable of a release that a node's journal has.
+struct OfferedExecutable {
+  std::uint32_t release = 0;
+  std::string build = {};
+  std::uint64_t bytes = 0;
+  std::uint64_t first_batch = 0;  ///< This and the next field are those of the Release.
+  std::uint64_t last_batch = 0;
+
+  /// Returns the BackupObject::label of its copy.
+  [[nodiscard]] std::string label() const { return std::to_string(release) + '.' + build; }
+};
 
 /// What a node can give to a backup.
 struct BackupOffer {
@@ -48,7 +63,9 @@ struct BackupOffer {
   std::int64_t snapshot_time_ns = 0;
   std::uint64_t snapshot_bytes = 0;
   std::uint64_t needed_snapshot = 0;  ///< A replay from a snapshot before this batch may not reach the member's state.
+  std::vector<OfferedExecutable> executables = {};
 
+  [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<BackupOffer> decode(std::string_view text);
 };
 
@@ -57,7 +74,7 @@ class BackupSource {
   /// The parts of a node. They must outlive the source.
   struct Node {
     Clock& clock;
-    Disk* disk;  ///< Null for the host's file system.
+    Disk* disk;  ///< Null for the host's file system. Otherwise no executables are offered.
     std::string directory;
     bool keeps_batches;  ///< The node may keep batches beyond its usual history.
     const HardState& identity;
@@ -106,6 +123,11 @@ class BackupSource {
     std::int64_t used_at_ns = 0;
   };
 
+  struct OpenExecutable {
+    OfferedExecutable offered;
+    ReleaseExecutable file;
+  };
+
   void note_progress(std::uint64_t client, Progress progress);
   [[nodiscard]] std::uint64_t last_batch();
   [[nodiscard]] Result<BackupOffer> offer();
@@ -113,11 +135,16 @@ class BackupSource {
   [[nodiscard]] Result<std::string> read_log(std::uint64_t from, std::uint64_t to);
   [[nodiscard]] Result<std::string> read_chunk(LogCursor& cursor, std::uint64_t last, const HardState& hard_state);
   [[nodiscard]] Result<std::string> read_snapshot(std::uint64_t batch, std::uint64_t offset);
+  [[nodiscard]] const std::vector<OpenExecutable>& executables();
+  [[nodiscard]] Result<std::string> read_executable(const std::string& label, std::uint64_t offset);
 
   const Node node_;
   const std::uint64_t history_;
   UncachedDisk host_disk_;
   Disk& disk_ = node_.disk != nullptr ? *node_.disk : host_disk_;
+
+  std::once_flag executables_once_;
+  std::vector<OpenExecutable> executables_;  // Constant after executables_once_.
 
   std::mutex mutex_;  // Guards the fields below. It is never held during I/O.
   std::map<std::uint64_t, Progress> backups_;

@@ -4,10 +4,12 @@ replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_list.cpp',
   'core/actor_names.cpp',
+  'core/breaks.cpp',
   'core/bundle.cpp',
   'core/data_directory.cpp',
   'core/evidence.cpp',
   'core/hash_compare.cpp',
+  'core/history_file.cpp',
   'core/journal_range.cpp',
   'core/lazy_snapshot.cpp',
   'core/message_decoder.cpp',
@@ -72,7 +74,6 @@ replay_debugger_sources = files(
   'export/row_lookups.cpp',
   'export/table_writers.cpp',
   'export/tables.cpp',
-  'releases/release_replay.cpp',
 )
 
 # The gdb extension is embedded, so that an application needs no installed files to debug a journal.

@@ -8,6 +8,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "history/history.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/checks/stack_filler.hpp"
 #include "replay/core/recorded_roots.hpp"
@@ -79,11 +80,36 @@ Simulation::Simulation(const Application& application, const SavedState& saved)
   if (has_invariants(application)) invariants_.emplace(application, node_->host(0));
 }
 
+/// Returns the first available state of the newest release that this program runs, or else of the newest one.
+Result<Position> Simulation::default_start() const {
+  const DataDirectory& whole = history_->directory();
+  const auto is_own = [this](const Release& each) { return each.is_run_by(application_); };
+  const auto own = std::ranges::find_last_if(whole.releases(), is_own);
+  const Release& release = own.empty() ? whole.release() : own.front();
+
+  const bool has_first_state = whole.has_state(release, release.first_batch()) || history_->first_state(release);
+  if (has_first_state && release.first_batch() > whole.first().batch) return Position::after(release.start->position);
+  return LOCKSTEP_TRY(whole.only(release)).first();
+}
+
 Result<void> Simulation::open_recorded(const TestKitOptions& options) {
-  const std::string& path = options.journal;
-  directory_.emplace(LOCKSTEP_TRY(DataDirectory::open(disk_, path, application_)));
+  const BackupPart wanted{options.from.empty() ? "start" : options.from, ""};
+  history_ = LOCKSTEP_TRY(History::open(options.journal, wanted, {.application = &application_}));
+  const DataDirectory& whole = history_->directory();
+  const std::string& path = whole.path();
+
+  const Position from = LOCKSTEP_TRY(options.from.empty() ? default_start() : whole.resolve_before(options.from));
+  directory_.emplace(LOCKSTEP_TRY(whole.replayable_at(from)));
   if (directory_->corruption()) return std::unexpected(*directory_->corruption());
-  start_ = LOCKSTEP_TRY(find_replay_start(disk_, path, directory_->first().batch));
+  if (whole.releases().size() > 1)
+    log(LogLevel::warning, "replay", "{}: the test covers only release {}, up to seq {}; set `from` to choose another",
+        options.journal, directory_->release().genesis.release, directory_->last().seq);
+  const auto breaks = LOCKSTEP_TRY(history_->breaks_in(HistorySpan::between(from, directory_->last())));
+  for (const KnownBreak& known : breaks) log(LogLevel::warning, "replay", "{}: {}", options.journal, known.text());
+
+  const std::string& computed = directory_->start_file();
+  start_ = LOCKSTEP_TRY(computed.empty() ? find_replay_start(disk_, path, from.completed_batch())
+                                         : start_from_snapshot(disk_, computed));
   if (!start_.genesis) return fail(ErrorCode::incomplete, path + ": the journal is empty");
   if (!options.run_skipped) skips_ = LOCKSTEP_TRY(read_skips(disk_, path)).all;
   if (start_.snapshot) LOCKSTEP_TRY(check_snapshot_structure(disk_, start_.snapshot->path(), &application_));

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "actors/src/state/upgrade_plan.hpp"
+#include "history/history.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
@@ -162,6 +163,7 @@ class Simulation final : private DeliveryObserver {
   };
 
   [[nodiscard]] Result<void> open_recorded(const TestKitOptions& options);
+  [[nodiscard]] Result<Position> default_start() const;
   [[nodiscard]] Result<void> open_snapshot(const TestKitOptions& options);
   [[nodiscard]] Result<void> migrate_recorded();
   [[nodiscard]] Result<void> migrate(SnapshotReader& old, const Genesis& genesis, PlanScope scope);
@@ -192,7 +194,8 @@ class Simulation final : private DeliveryObserver {
   std::uint64_t oldest_request_ = 0;
 
   PosixDisk disk_;
-  std::optional<DataDirectory> directory_;
+  std::unique_ptr<History> history_;
+  std::optional<DataDirectory> directory_;  // The release of history_ that the test replays.
   ReplayStart start_;
   std::optional<JournalReader> reader_;
   bool is_migrated_ = false;          // Another release has recorded the journal.

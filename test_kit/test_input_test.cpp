@@ -62,6 +62,12 @@ std::int64_t balance_in(const TestKitCore& kit) {
   return kit.state(account)["balance"].as<std::int64_t>();
 }
 
+TEST_CASE_FIXTURE(Incident, "a test can start at the last snapshot before a position") {
+  const std::string node = scratch.path() + "/node";
+  CHECK(TestKit<Account<false>>({.journal = node, .from = "8"}).state(account)["balance"].as<std::int64_t>() == 100);
+  CHECK_THROWS_WITH(TestKit<Account<false>>({.journal = node, .from = "80"}), doctest::Contains("after the end"));
+}
+
 TEST_CASE_FIXTURE(Incident, "a journal slice reproduces an incident") {
   TestKit<Account<false>> kit({.journal = slice});
   CHECK(balance_in(kit) == 100);

@@ -18,7 +18,7 @@ from passes import ROOT, git_paths, is_test_script, scripts_run_by, source_paths
 BUILD = "dev meson.build meson_options.txt subprojects/* tools/compile/* tests/meson.build"
 SDK = f"{BUILD} base/* schemas/* actors/*"
 NODE = f"{SDK} journal/* consensus/* runtime/* protocols/* server/*"
-LIBRARY = f"{NODE} clients/cpp/* replay/* backup/* test_kit/*"
+LIBRARY = f"{NODE} clients/cpp/* replay/* backup/* history/* test_kit/*"
 PROGRAMS = (
     f"{LIBRARY} clients/* tools/* examples/* demos/* tests/programs/* !tools/docs/* !tools/format/* !tools/lint/*"
 )

@@ -29,7 +29,7 @@ tools_sources = files(
   'cli/output.cpp',
   'cli/progress.cpp',
   'cli/recover_command.cpp',
-  'cli/release_options.cpp',
+  'cli/history_flags.cpp',
   'cli/replay_command.cpp',
   'cli/serve_command.cpp',
   'cli/shadow_command.cpp',

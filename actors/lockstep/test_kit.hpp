@@ -56,10 +56,13 @@ struct TestKitOptions {
   std::uint64_t seed = 1;                                                     ///< Seed for Context::random().
   Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
   Limits limits = {};  ///< Invalid limits make the constructor throw TestFailure.
-  /// A data directory to replay, usually from `journal cut`. If set, the three options above are ignored. The directory
+  /// A data directory or backup to replay, usually from `journal cut`. If set, the three options above are ignored. It
   /// is not modified. The test starts before the journal's first batch. The program may be any later release than
   /// the one that wrote the journal. The initial state is then migrated, as for `snapshot`.
   std::string journal = {};
+  /// A sequence number or timestamp in `journal`. The test starts at the last state before it, and covers that release.
+  /// By default, it covers the newest release that the program can run.
+  std::string from = {};
   bool run_skipped = false;  ///< Also runs the handler calls in `journal` that were skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
   /// A chain of actor-to-actor messages that is longer than `max_rounds` continues in later batches. If this option is

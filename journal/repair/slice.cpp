@@ -135,6 +135,7 @@ Result<void> SliceWriter::fill_directory() {
   }
   LOCKSTEP_TRY(copy_roots());
   LOCKSTEP_TRY(copy_skips());
+  if (request_.add_files) LOCKSTEP_TRY(request_.add_files(slice_.before, slice_.last));
   LOCKSTEP_TRY(journal_->finish(snapshot_ ? &*snapshot_ : nullptr));
   slice_.segments = journal_->segments();
   return {};

@@ -57,6 +57,8 @@ struct SliceRequest {
   bool from_newest_snapshot = false;
   /// Optional. Writes the starting snapshot into `to`, which exists by then, and returns the snapshot's batch index.
   std::function<Result<std::uint64_t>()> write_snapshot = {};
+  /// Optional. Adds further files to `to`, once the batches up to `last` are copied and before the copy is complete.
+  std::function<Result<void>(const JournalPosition& before, const JournalPosition& last)> add_files = {};
 };
 
 struct Slice {

@@ -9,6 +9,7 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "journal/repair/skips.hpp"
 #include "replay/checks/delivery_file.hpp"
 
 namespace lockstep {
@@ -191,9 +192,6 @@ Result<BaselineReplay> compare_replays(const DataDirectory& directory, const Str
       progress(static_cast<double>(baseline.batch() - baseline.start_batch()) /
                static_cast<double>(settings.last_batch - baseline.start_batch()));
   } while (std::ranges::any_of(processes, [](const auto& process) { return process.has_value(); }));
-  if (result.invocations == 0)
-    return fail(ErrorCode::incomplete, fmt::format("{}: no handler runs up to batch {}, so there is nothing to compare",
-                                                   settings.data, settings.last_batch));
   for (std::size_t i = 0; i < others.size(); ++i) {
     if (!processes[i]) continue;
     others[i].end = processes[i]->end();
@@ -217,15 +215,27 @@ Result<StreamSettings> settings_for_range(const DataDirectory& directory, std::s
     if (directory.corruption()) return std::unexpected(*directory.corruption());
     LOCKSTEP_TRY(directory.require_durable_batches());
   }
-  StreamSettings settings{.data = directory.path(), .from_batch = directory.first().batch, .last_batch = last.batch};
+  StreamSettings settings{.data = directory.path(),
+                          .from_batch = directory.first().batch,
+                          .last_batch = last.batch,
+                          .start_file = directory.start_file()};
   for (const Position& snapshot : directory.snapshots())
     if (snapshot.batch < first.batch) settings.from_batch = snapshot.batch;
   return settings;
 }
 
+Verification::Verdict BuildDiff::verdict() const {
+  const auto is_tried = [](const SkipTrial& trial) { return trial.outcome != SkipTrial::Outcome::not_tried; };
+  if (!is_equal() || std::ranges::any_of(skips, is_tried)) return Verification::Verdict::diverged;
+  if (baseline.end.verification.verdict == Verification::Verdict::diverged) return Verification::Verdict::diverged;
+
+  const bool is_complete = skips.empty() && baseline.end.verification.left_out.empty();
+  return is_complete ? Verification::Verdict::equal : Verification::Verdict::incomplete;
+}
+
 void to_json(nlohmann::json& out, const BuildDiff& diff) {
   out = {{"schema", "lockstep.diff/1"},
-         {"verdict", diff.is_equal() ? "equal" : "diverged"},
+         {"verdict", verdict_name(diff.verdict())},
          {"from", diff.baseline.from},
          {"to", diff.baseline.to},
          {"invocations", diff.baseline.invocations},
@@ -238,6 +248,13 @@ void to_json(nlohmann::json& out, const BuildDiff& diff) {
          {"verification", diff.baseline.end.verification}};
   if (diff.not_listed != 0) out["omitted"] = "to list the other differences, raise --limit";
   if (diff.failure) out["error"] = diff.failure->message;
+
+  constexpr std::array outcomes{"runs", "fails", "not_tried"};
+  for (const SkipTrial& trial : diff.skips)
+    out["skips"].push_back({{"invocation", trial.id.text()},
+                            {"outcome", outcomes[std::to_underlying(trial.outcome)]},
+                            {"differences", trial.differences},
+                            {"reason", trial.reason}});
 }
 
 namespace {
@@ -268,10 +285,8 @@ Result<BuildDiff> diff_builds_once(const DataDirectory& directory, const BuildDi
   return diff;
 }
 
-}  // namespace
-
-Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
-  auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+Result<BuildDiff> diff_with_skips(const DataDirectory& directory, const BuildDiffOptions& options,
+                                  StreamSettings settings) {
   for (;;) {
     auto diff = diff_builds_once(directory, options, settings);
     const std::optional<Error> failure = diff ? diff->failure : diff.error();
@@ -285,6 +300,55 @@ Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOpt
     log(LogLevel::warning, "snapshot", "skipped: {}", failure->message);
     settings.from_batch = damaged->batch - 1;
   }
+}
+
+/// Replays from the nearest snapshot through the batch of `id`. Only the other build runs that invocation.
+SkipTrial try_skipped(const DataDirectory& directory, const std::string& other_build, const InvocationId& id) {
+  constexpr std::size_t max_differences = 5;
+  SkipTrial trial{id};
+  const auto collect = [&](InvocationDifference&& found) {
+    if (found.id >= id && trial.differences.size() < max_differences) trial.differences.push_back(std::move(found));
+  };
+
+  const StreamSettings settings{.data = directory.path(),
+                                .from_batch = id.batch - 1,
+                                .last_batch = id.batch,
+                                .describe_all = true,
+                                .start_file = directory.start_file(),
+                                .unskip = id};
+  ComparedReplay other{other_build, "build", collect};
+  const auto baseline = compare_replays(directory, settings, {&other, 1}, {});
+
+  if (!baseline || !other.end) {
+    const Error& error = baseline ? other.end.error() : baseline.error();
+    if (baseline) trial.outcome = SkipTrial::Outcome::fails;
+    trial.reason = error.message;
+  } else if (trial.differences.empty()) {
+    trial.reason = "the other build shows no result for it; it may have an earlier version of lockstep";
+  } else {
+    trial.outcome = SkipTrial::Outcome::runs;
+  }
+  return trial;
+}
+
+}  // namespace
+
+Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
+  constexpr std::size_t max_trials = 20;  // Each takes a replay from a snapshot.
+  const auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+  BuildDiff diff = LOCKSTEP_TRY(diff_with_skips(directory, options, settings));
+  if (diff.failure) return diff;
+
+  const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path()));
+  for (const Skip& skip : skips.all) {
+    const InvocationId& id = skip.invocation;
+    if (id.batch <= diff.baseline.from.batch || id.batch > diff.baseline.to.batch) continue;
+    if (diff.skips.size() < max_trials)
+      diff.skips.push_back(try_skipped(directory, options.other_build, id));
+    else
+      diff.skips.push_back({.id = id, .reason = "the range has too many skips; select this one with --from and --to"});
+  }
+  return diff;
 }
 
 }  // namespace lockstep

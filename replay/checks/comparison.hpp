@@ -76,7 +76,7 @@ struct BaselineReplay {
 /// Receives the completed fraction of the work.
 using ComparisonProgress = std::function<void(double)>;
 
-/// Runs a baseline replay and compares each of `others` with it. Fails if the baseline fails or runs no handler. If all
+/// Runs a baseline replay and compares each of `others` with it. Fails if the baseline fails. If all
 /// of `others` fail, stops early and returns an empty StreamEnd.
 [[nodiscard]] Result<BaselineReplay> compare_replays(const DataDirectory& directory, const StreamSettings& settings,
                                                      std::span<ComparedReplay> others,
@@ -98,6 +98,16 @@ struct BuildDiffOptions {
   ComparisonProgress progress = {};
 };
 
+/// What the other build does with an invocation that the cluster has skipped, because it crashed.
+struct SkipTrial {
+  enum class Outcome : std::uint8_t { runs, fails, not_tried };
+
+  InvocationId id;
+  Outcome outcome = Outcome::not_tried;
+  std::vector<InvocationDifference> differences = {};  ///< The first ones in its batch.
+  std::string reason = {};                             ///< Unless it runs.
+};
+
 struct BuildDiff {
   BaselineReplay baseline = {};
   std::vector<InvocationDifference> listed = {};
@@ -108,14 +118,17 @@ struct BuildDiff {
   bool is_next_release =
       false;  ///< The other build migrated the initial state, so only its effects have a comparable hash.
   std::optional<Error> failure = {};  ///< Set if the other build did not reach the end.
+  std::vector<SkipTrial> skips = {};  ///< The other fields describe replays that both apply these skips.
 
   [[nodiscard]] bool is_equal() const { return invocations == 0 && same_hashes; }
+  [[nodiscard]] Verification::Verdict verdict() const;
 };
 
 void to_json(nlohmann::json& out, const BuildDiff& diff);
 
 /// Replays the journal in two child processes and compares their results. One child runs this executable, and the other
-/// runs `options.other_build`. Both executables must have the `replay stream` command.
+/// runs `options.other_build`. Both executables must have the `replay stream` command. Then tries each skipped
+/// invocation in the other build.
 [[nodiscard]] Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options);
 
 }  // namespace lockstep

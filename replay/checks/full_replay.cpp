@@ -80,10 +80,12 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
   settings.stop_at_mismatch = true;
   settings.loads_all_actors = true;                   // This also verifies the whole snapshot.
   if (options.checked) settings.own_threads = false;  // Forbidden calls are detected only on this thread.
+  finding.equal_up_to_batch = options.from_batch;
   const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, options.from_batch, settings));
   const auto actor_log = LOCKSTEP_TRY(open_actor_log(options.log_file, replayer->execution()));
   const auto run =
       options.checked ? run_checked(*replayer, options.last_batch, finding) : replayer->run_through(options.last_batch);
+  finding.equal_up_to_batch = std::max(replayer->recorded().last_equal_batch(), replayer->start().batch);
   if (actor_log != nullptr) LOCKSTEP_TRY(actor_log->close());
   LOCKSTEP_TRY(run);
   result.from = replayer->start();

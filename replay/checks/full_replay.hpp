@@ -24,6 +24,7 @@ struct CheckedFindings {
   std::optional<UntrackedWrite> write = {};
   std::optional<ForbiddenCall> call = {};
   std::optional<HostedFinding> hosted = {};
+  std::uint64_t equal_up_to_batch = 0;  ///< After ErrorCode::diverged: the last batch whose hashes matched.
 };
 
 struct FullReplay {

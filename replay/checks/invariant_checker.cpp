@@ -477,6 +477,23 @@ Result<HistoryCheck> check_history(const DataDirectory& directory, const Applica
   return result;
 }
 
+void HistoryCheck::extend(const HistoryCheck& later) {
+  if (violation) return;
+  const HistoryCheck earlier = std::exchange(*this, later);
+  if (violation) return;
+
+  from = earlier.from;
+  handlers += earlier.handlers;
+  if (incomplete_reason.empty()) incomplete_reason = earlier.incomplete_reason;
+  for (const InvariantCount& count : earlier.counts) {
+    const auto same = std::ranges::find(counts, count.name, &InvariantCount::name);
+    if (same == counts.end())
+      counts.push_back(count);
+    else
+      same->checks += count.checks;
+  }
+}
+
 void to_json(nlohmann::json& out, const InvariantCount& count) {
   out = {{"name", count.name}, {"checks", count.checks}};
 }

@@ -133,6 +133,9 @@ struct HistoryCheck {
   std::vector<InvariantCount> counts = {};
   Verification verification = {};
   std::string incomplete_reason = {};  ///< Why the absence of a violation proves too little, or empty.
+
+  /// Adds the check of a later range. The first violation is kept.
+  void extend(const HistoryCheck& later);
 };
 
 void to_json(nlohmann::json& out, const InvariantCount& count);

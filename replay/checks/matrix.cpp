@@ -160,7 +160,7 @@ void add_details(const DataDirectory& directory, StreamSettings settings, std::s
 MatrixVerdict MatrixReport::verdict() const {
   for (const MatrixVerdict worst : {MatrixVerdict::diverged, MatrixVerdict::incomplete})
     if (std::ranges::count(results, worst, &VariationResult::verdict) != 0) return worst;
-  return MatrixVerdict::equal;
+  return baseline.end.verification.left_out.empty() ? MatrixVerdict::equal : MatrixVerdict::incomplete;
 }
 
 void to_json(nlohmann::json& out, const MatrixReport& report) {
@@ -169,6 +169,10 @@ void to_json(nlohmann::json& out, const MatrixReport& report) {
          {"from", report.baseline.from},
          {"to", report.baseline.to},
          {"invocations", report.baseline.invocations}};
+  const Verification& verification = report.baseline.end.verification;
+  if (!verification.breaks.empty()) out["breaks"] = verification.breaks;
+  if (!verification.left_out.empty()) out["left_out"] = verification.left_out;
+
   for (const VariationResult& result : report.results)
     out["variations"].push_back({{"name", result.variation.name},
                                  {"change", result.variation.change},

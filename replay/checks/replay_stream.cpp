@@ -288,7 +288,8 @@ Result<std::string> request_saved_start(const DataDirectory& directory, const St
                                       .variation = "save",
                                       .from_batch = settings.from_batch,
                                       .last_batch = std::min(settings.last_batch, directory.last().batch),
-                                      .saved_snapshot = scratch}));
+                                      .saved_snapshot = scratch,
+                                      .start_file = settings.start_file}));
   LOCKSTEP_TRY(saver.advance());
   return saver.start_batch() == 0 ? std::string() : scratch + '/' + snapshot_name(saver.start_batch());
 }
@@ -304,7 +305,7 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   if (settings.last_batch == StreamSettings::endless) become_expendable_child();
   PosixDisk disk;
   auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
-  directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
+  directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch), settings.start_file));
   if (settings.variation == "save") return write_saved_start(directory, application, settings);
   const bool migrates = settings.variation == "build" && is_next_release(application, directory);
   std::string snapshot_file = settings.saved_snapshot;
@@ -322,6 +323,7 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   auto opened = Replayer::open(directory, application, settings.from_batch,
                                {.executors = settings.variation == "executors" ? 3U : 1U,
                                 .migrates = migrates,
+                                .unskip = settings.variation == "build" ? settings.unskip : InvocationId{},
                                 .snapshot_file = snapshot_file,
                                 .loads_all_actors = loads_all_actors});
   scratch.reset();
@@ -355,7 +357,7 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
 
 std::string StreamSettings::encode() const {
   return encode_values(record_stream_version, data, variation, from_batch, last_batch, describe_all, described_batches,
-                       restore_batches, saved_snapshot);
+                       restore_batches, saved_snapshot, start_file, unskip.text());
 }
 
 Result<StreamSettings> StreamSettings::decode(std::string_view text) {
@@ -364,6 +366,14 @@ Result<StreamSettings> StreamSettings::decode(std::string_view text) {
   LOCKSTEP_TRY(decode_values("settings", text, version, out.data, out.variation, out.from_batch, out.last_batch,
                              out.describe_all, out.described_batches, out.restore_batches, out.saved_snapshot));
   if (version != record_stream_version) return malformed_stream("version");
+
+  constexpr std::size_t first_optional = 9;
+  const nlohmann::json list = parse_json(text);
+  if (list.size() < first_optional + 2) return out;
+  std::string unskip;
+  LOCKSTEP_TRY(
+      decode_values("settings", encode_values(list[first_optional], list[first_optional + 1]), out.start_file, unskip));
+  out.unskip = InvocationId::parse(unskip).value_or(InvocationId{});
   return out;
 }
 

@@ -57,7 +57,10 @@ struct StreamSettings {
   std::set<std::uint64_t> restore_batches = {};
   /// Path of the snapshot that the previous process saved. For the variation "save", the directory for its result.
   std::string saved_snapshot = {};
-  int delivery_file = -1;  ///< The DeliveryFile of one baseline and one other build, or -1. It is not encoded.
+  // A program of version 0.6 ignores the next two fields.
+  std::string start_file = {};  ///< See DataDirectory::only().
+  InvocationId unskip = {};     ///< The variation "build" runs this invocation although it was skipped.
+  int delivery_file = -1;       ///< The DeliveryFile of one baseline and one other build, or -1. It is not encoded.
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <filesystem>
 #include <map>
+#include <ranges>
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
@@ -15,6 +16,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/core/breaks.hpp"
 #include "replay/core/data_directory.hpp"
 #include "runtime/storage/kept_objects.hpp"
 
@@ -102,6 +104,11 @@ Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, 
     return start;
   };
   if (start != 0) request.write_snapshot = link_snapshot;
+  request.add_files = [&](const JournalPosition& before, const JournalPosition& last) {
+    HistoryFile content = read_history_file(disk, request.from).value_or(HistoryFile{});
+    content.breaks = find_breaks(source, before.index + 1, last.index).value_or(content.breaks);
+    return write_history_file(disk, request.to, content);
+  };
   return cut_slice(disk, request);
 }
 
@@ -142,6 +149,15 @@ std::optional<std::string> newest_bundle(const std::string& data) {
   const auto bundles = list_bundles(disk, data);
   if (!bundles || bundles->empty()) return std::nullopt;
   return bundles->rbegin()->second;
+}
+
+std::vector<std::string> bundles_in(const std::string& directory) {
+  if (std::error_code error; std::filesystem::exists(evidence_path(directory), error)) return {directory};
+
+  PosixDisk disk;
+  const auto bundles = list_bundles(disk, directory);
+  if (!bundles) return {};
+  return *bundles | std::views::values | std::ranges::to<std::vector>();
 }
 
 Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence) {

@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "replay/core/evidence.hpp"
 
@@ -24,6 +25,10 @@ inline constexpr std::uint64_t max_evidence_file_bytes = 13ULL << 30U;
 
 /// Returns the path of the newest divergence bundle in a data directory, or nullopt if it has none or is unreadable.
 [[nodiscard]] std::optional<std::string> newest_bundle(const std::string& data);
+
+/// Returns the paths of the bundles in a data directory, oldest first. For a bundle with evidence, returns its own
+/// path.
+[[nodiscard]] std::vector<std::string> bundles_in(const std::string& directory);
 
 /// Saves the data needed to diagnose a divergence (a bundle) in a subdirectory of `data`, and returns its path. Keeps
 /// only one earlier bundle, the newest. If the journal cannot be copied, still saves `evidence` (the record of recent

@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <ranges>
 
-#include "base/log.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
@@ -41,23 +40,18 @@ Result<DataDirectory> DataDirectory::open_releases(Disk& disk, const std::string
   LOCKSTEP_TRY(directory.find_first());
   LOCKSTEP_TRY(directory.find_last());
   std::erase_if(all, [&](const Release& each) { return each.last_batch() < directory.first_.batch; });
+  // A rename may have been rolled back, so the newest release need not know every name.
+  for (std::size_t i = 0; i + 1 < all.size(); ++i)
+    if (const auto older = read_manifest(disk, path, all[i].genesis)) directory.manifest_.accept_names_of(*older);
   directory.release_ = all.back();
   directory.releases_ = std::move(all);
   return directory;
 }
 
-Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path, const Application& application) {
-  auto whole = LOCKSTEP_TRY(open(disk, path));
-  if (whole.releases_.size() == 1) return whole;
-  for (const Release& each : std::views::reverse(whole.releases_)) {
-    if (!each.is_run_by(application)) continue;
-    auto view = LOCKSTEP_TRY(whole.only(each));
-    log(LogLevel::warning, "replay", "{}: this executable covers only release {}, from seq {} to seq {}", path,
-        each.genesis.release, view.first_.seq, view.last_.seq);
-    return view;
-  }
-  // No release matches this program. Return a view anyway, so that Replayer::open() can report the differences.
-  return whole.only(whole.release_);
+Result<DataDirectory> DataDirectory::before_pending_upgrade() const {
+  DataDirectory view = *this;
+  LOCKSTEP_TRY(view.end_with(releases_.back()));
+  return view;
 }
 
 DataDirectory DataDirectory::on_disk(Disk& other) const {
@@ -72,30 +66,57 @@ const Release& DataDirectory::release_at(std::uint64_t batch) const {
 }
 
 Result<DataDirectory> DataDirectory::only(const Release& one, const std::string& start_file) const {
-  DataDirectory view = *this;
-  if (releases_.size() == 1) return view;
+  if (releases_.size() == 1) return *this;
+  DataDirectory view = LOCKSTEP_TRY(with_names_of(one));
   view.release_ = one;
   view.start_file_ = start_file;
-  view.manifest_ = LOCKSTEP_TRY(read_manifest(*disk_, path_, one.genesis));
-  view.manifest_.accept_names_of(manifest_);
-  view.decoder_ = LOCKSTEP_TRY(attach_decoder(view.manifest_));
   std::erase_if(view.snapshots_,
                 [&](const Position& at) { return at.batch < one.first_batch() || at.batch > one.last_batch(); });
+
   if (one.first_batch() > first_.batch) {
     if (start_file.empty() && view.snapshots_.empty())
-      return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no snapshot to start from; to replay through "
-                                                     "the upgrade, use `verify`, `trace` or `blame` with "
-                                                     "--releases",
-                                                     path_, one.genesis.release));
+      return fail(ErrorCode::incomplete,
+                  fmt::format("{}: release {} has no snapshot to start from", path_, one.genesis.release));
     view.first_ = start_file.empty() ? view.snapshots_.front() : Position::after(one.start->position);
   }
-  if (!one.end) return view;
-  view.last_ = LOCKSTEP_TRY(after_batch(one.last_batch()));
-  view.last_hashed_batch_ = std::min(last_hashed_batch_, one.last_batch());
-  view.last_durable_batch_ = 0;
-  view.tail_.reset();
-  view.corruption_.reset();
+  LOCKSTEP_TRY(view.end_with(one));
   return view;
+}
+
+Result<void> DataDirectory::end_with(const Release& one) {
+  if (!one.end) return {};
+  last_ = LOCKSTEP_TRY(after_batch(one.last_batch()));
+  last_hashed_batch_ = std::min(last_hashed_batch_, one.last_batch());
+  last_durable_batch_ = 0;
+  tail_.reset();
+  corruption_.reset();
+  return {};
+}
+
+bool DataDirectory::has_state(const Release& one, std::uint64_t batch) const {
+  const auto is_usable = [&](const Position& at) { return at.batch >= one.first_batch() && at.batch <= batch; };
+  return one.first_batch() <= first_.batch || std::ranges::any_of(snapshots_, is_usable);
+}
+
+Result<DataDirectory> DataDirectory::replayable_at(const Position& position) const {
+  const Release& one = release_at(position.batch);
+  if (has_state(one, position.completed_batch()) || !find_first_state_) return only(one);
+  return only(one, LOCKSTEP_TRY(find_first_state_(one)));
+}
+
+Result<DataDirectory> DataDirectory::with_names_of(const Release& one) const {
+  Manifest names = LOCKSTEP_TRY(read_manifest(*disk_, path_, one.genesis));
+  names.accept_names_of(manifest_);
+  return with_manifest(std::move(names));
+}
+
+void DataDirectory::add_snapshot(const Position& position) {
+  const auto next = std::ranges::lower_bound(snapshots_, position.batch, {}, &Position::batch);
+  if (next == snapshots_.end() || next->batch != position.batch) snapshots_.insert(next, position);
+}
+
+HistoryBreak DataDirectory::last_break() const {
+  return snapshot_breaks_.empty() ? HistoryBreak() : snapshot_breaks_.rbegin()->second;
 }
 
 Result<DataDirectory> DataDirectory::part(const Release& one, const std::string& start_file) const {
@@ -128,6 +149,7 @@ Result<void> DataDirectory::find_last_hashes() {
 Result<void> DataDirectory::find_first() {
   const auto reader = LOCKSTEP_TRY(JournalReader::open(*disk_, path_, 0));
   first_ = Position::after(reader.position());
+  oldest_batch_ = first_.batch;
   const auto indexes = LOCKSTEP_TRY(list_snapshots(*disk_, path_));
   for (const std::uint64_t index : indexes) {
     if (index < first_.batch) break;
@@ -135,9 +157,8 @@ Result<void> DataDirectory::find_first() {
     const auto snapshot = read_snapshot_summary(*disk_, path_ + "/" + snapshot_name(index));
     if (!snapshot) continue;
     const SnapshotHeader& header = snapshot->header;
-    if (snapshots_.empty()) last_break_ = header.last_break;
+    snapshot_breaks_[index] = header.last_break;
     snapshots_.insert(snapshots_.begin(), Position::after(position_of(header)));
-    if (last_break_.exists() && header.last_break == last_break_) after_break_ = snapshots_.front();
   }
   if (reader.hard_state().oldest_segment_id != 1 && !snapshots_.empty()) first_ = snapshots_.front();
   return {};
@@ -271,24 +292,13 @@ Result<Position> DataDirectory::scan(std::uint64_t seq, std::int64_t time_ns) co
 std::unexpected<Error> DataDirectory::unavailable(const std::string& what, bool is_early) const {
   if (!is_early && corruption_) return std::unexpected(*corruption_);
   if (is_early ? release_at(first_.batch).genesis != releases_.front().genesis : release_.end.has_value())
-    return fail(
-        ErrorCode::incomplete,
-        fmt::format("{}: {} is outside release {}, which is available from {} to {}; use the executable of {} release",
-                    path_, what, release_.genesis.release, first_.text(), last_.text(),
-                    is_early ? "an earlier" : "a later"));
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: {} is outside this replay of release {}, which runs from {} to {}; start another one "
+                            "at that position",
+                            path_, what, release_.genesis.release, first_.text(), last_.text()));
   return fail(is_early ? ErrorCode::incomplete : ErrorCode::usage,
               fmt::format("{}: {} {}; the available positions are from {} to {}", path_, what,
                           is_early ? "was pruned" : "is after the end of the journal", first_.text(), last_.text()));
-}
-
-Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::uint64_t first_batch) {
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, first_batch));
-  for (;;) {
-    const auto batch = LOCKSTEP_TRY(reader.next());
-    if (!batch) return HistoryBreak();
-    for (RecordCursor records(batch->payload); const auto record = records.next();)
-      if (const auto found = break_in(*record)) return *found;
-  }
 }
 
 }  // namespace lockstep

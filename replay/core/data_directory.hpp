@@ -2,9 +2,11 @@
 #pragma once
 
 /// A read-only view of a data directory, which may belong to a running node. It needs no actor code and takes no lock.
-/// The end of the journal is fixed when the directory is opened. Blocking; use it on one thread, like its Disk.
+/// The end of the journal is fixed when the directory is opened. A command gets it from a History
+/// (history/history.hpp). Blocking; use it on one thread, like its Disk.
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -25,13 +27,16 @@ namespace lockstep {
 
 class DataDirectory {
  public:
+  /// Returns a snapshot file with the state right after the upgrade to a release, which it may have to compute.
+  using FindFirstState = std::function<Result<std::string>(const Release&)>;
+
   /// Opens a data directory for reading, and finds the range of its journal and its snapshots. `disk` must outlive the
   /// result.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
-  /// Opens only the newest release that `application` can run. Logs a warning if the journal has other releases.
-  [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path, const Application& application);
   /// Like open(), but omits the newest release if that has not started yet, and so has stored no manifest.
   [[nodiscard]] static Result<DataDirectory> open_started(Disk& disk, const std::string& path);
+  /// Returns a view without the activation of a release that open_started() has omitted.
+  [[nodiscard]] Result<DataDirectory> before_pending_upgrade() const;
   /// Returns a copy that reads through `other`, for use on another thread.
   [[nodiscard]] DataDirectory on_disk(Disk& other) const;
 
@@ -48,6 +53,14 @@ class DataDirectory {
   /// Like only(), but tolerates journal positions that belong to another release. Instead of failing on such a
   /// position, resolve() and resolve_before() return first() or last().
   [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
+  /// Returns the view of the release at `position` in which a replay can reach that position. If no snapshot of that
+  /// release precedes it, calls the function of find_first_states_with().
+  [[nodiscard]] Result<DataDirectory> replayable_at(const Position& position) const;
+  void find_first_states_with(FindFirstState find) { find_first_state_ = std::move(find); }
+  /// Returns true if `one` can be replayed up to `batch` without the migration from the previous release.
+  [[nodiscard]] bool has_state(const Release& one, std::uint64_t batch) const;
+  /// Returns a view of the whole journal that decodes the messages of release `one`.
+  [[nodiscard]] Result<DataDirectory> with_names_of(const Release& one) const;
   /// Returns a view that decodes state and messages by another manifest, for ReplayerOptions::migrates.
   [[nodiscard]] Result<DataDirectory> with_manifest(Manifest manifest) const;
   [[nodiscard]] const std::string& start_file() const { return start_file_; }
@@ -68,9 +81,14 @@ class DataDirectory {
   /// Returns the positions of the snapshots from which a replay can start, oldest first. Their contents have not been
   /// verified.
   [[nodiscard]] const std::vector<Position>& snapshots() const { return snapshots_; }
-  /// Returns the last break that a snapshot records, and the oldest snapshot after it. Both are zero if there is none.
-  [[nodiscard]] const HistoryBreak& last_break() const { return last_break_; }
-  [[nodiscard]] const Position& after_break() const { return after_break_; }
+  /// Notes a snapshot that has been written since the directory was opened.
+  void add_snapshot(const Position& position);
+  /// Returns the last break that a snapshot records, or zeros.
+  [[nodiscard]] HistoryBreak last_break() const;
+  /// Maps the batch of each snapshot, of all releases, to the last break before it.
+  [[nodiscard]] const std::map<std::uint64_t, HistoryBreak>& snapshot_breaks() const { return snapshot_breaks_; }
+  /// Returns the batch before the oldest one that is stored. It may precede first().
+  [[nodiscard]] std::uint64_t oldest_batch() const { return oldest_batch_; }
   /// Describes the torn write that follows the last readable batch, if there is one.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   /// Returns an error if durable batches after last() are corrupt.
@@ -101,6 +119,7 @@ class DataDirectory {
   [[nodiscard]] Result<void> find_last_hashes();
   [[nodiscard]] Result<void> find_first();
   [[nodiscard]] Result<void> find_last();
+  [[nodiscard]] Result<void> end_with(const Release& one);
   [[nodiscard]] Position clamped(const Position& position) const;
   [[nodiscard]] Result<Position> at_time(std::int64_t time_ns) const;
   [[nodiscard]] Result<std::uint64_t> search_segments(const IsBefore& is_before) const;
@@ -114,20 +133,18 @@ class DataDirectory {
   std::vector<Release> releases_;
   Release release_;
   std::string start_file_;
+  FindFirstState find_first_state_;
   // If this object is a view of one release (see part()), the full data directory. Otherwise null.
   std::shared_ptr<const DataDirectory> whole_;
   Position first_;
   Position last_;
   std::vector<Position> snapshots_;
-  HistoryBreak last_break_;
-  Position after_break_;
+  std::map<std::uint64_t, HistoryBreak> snapshot_breaks_;
+  std::uint64_t oldest_batch_ = 0;
   std::optional<Finding> tail_;
   std::optional<Error> corruption_;
   std::uint64_t last_hashed_batch_ = 0;
   std::uint64_t last_durable_batch_ = 0;
 };
-
-/// Reads the journal from `first_batch`, and returns the first break record, or zeros.
-[[nodiscard]] Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::uint64_t first_batch);
 
 }  // namespace lockstep

@@ -25,7 +25,6 @@ Result<void> require_trusted(const std::string& directory, const std::string& pa
   };
   struct stat file{}, parent{};
   if (::fstat(descriptor, &file) != 0 || ::stat(directory.c_str(), &parent) != 0) return reject(errno_text(errno));
-  if (!S_ISREG(file.st_mode)) return reject("it is not a regular file");
   if ((file.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
   if (file.st_uid != 0 && file.st_uid != ::geteuid() && file.st_uid != parent.st_uid)
     return reject("its owner is not root, this user or the owner of its directory; run `chown` on it");
@@ -65,6 +64,21 @@ Result<std::optional<ReleaseExecutable>> ReleaseExecutable::find(const std::stri
   return std::optional(std::move(executable));
 }
 
+Result<std::optional<ReleaseExecutable>> ReleaseExecutable::find(const ExecutablePaths& paths, std::uint32_t release) {
+  if (const auto recorded = paths.files.find(release); recorded != paths.files.end()) {
+    const auto& [path, build] = recorded->second;
+    auto executable = open(path, path);
+    if (executable && executable->build().text() == build) {
+      LOCKSTEP_TRY(require_trusted(std::filesystem::path(path).parent_path(), path, executable->file_.get()));
+      return std::optional(std::move(*executable));
+    }
+  }
+
+  std::error_code error;
+  if (!std::filesystem::is_directory(paths.releases, error)) return std::nullopt;
+  return find(paths.releases, release);
+}
+
 std::uint32_t ReleaseExecutable::newest_in(const std::string& directory) {
   std::uint32_t newest = 0;
   for (const std::string& name : PosixDisk().list(directory).value_or(std::vector<std::string>())) {
@@ -80,6 +94,10 @@ Result<ReleaseExecutable> ReleaseExecutable::own() {
 }
 
 Result<ReleaseExecutable> ReleaseExecutable::open(const std::string& file, std::string name) {
+  // The path may have come with the data, and opening a device can have effects.
+  if (struct stat status{}; ::stat(file.c_str(), &status) == 0 && !S_ISREG(status.st_mode))
+    return fail(ErrorCode::usage, fmt::format("cannot execute {}: it is not a regular file", name));
+
   Descriptor opened(::open(file.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
   if (!opened.is_open() || ::access(file.c_str(), X_OK) != 0) return system_failure("execute", name, errno);
   // The redirections of a child process must not replace the descriptor through which it is executed.
@@ -89,6 +107,11 @@ Result<ReleaseExecutable> ReleaseExecutable::open(const std::string& file, std::
   return ReleaseExecutable(std::move(name), std::move(moved));
 }
 
+std::uint64_t ReleaseExecutable::bytes() const {
+  struct stat file{};
+  return ::fstat(file_.get(), &file) == 0 && S_ISREG(file.st_mode) ? static_cast<std::uint64_t>(file.st_size) : 0;
+}
+
 Error ReleaseExecutable::exec(std::vector<std::string> arguments) const {
   arguments.insert(arguments.begin(), path_);
   prepare_for_exec();
@@ -96,10 +119,11 @@ Error ReleaseExecutable::exec(std::vector<std::string> arguments) const {
   return system_failure("execute", path_, errno).error();
 }
 
-Result<int> ReleaseExecutable::run(std::vector<std::string> arguments, const std::string& output_file) const {
+Result<int> ReleaseExecutable::run(std::vector<std::string> arguments, const std::string& output_file,
+                                   std::vector<std::string> variables) const {
   arguments.insert(arguments.begin(), path_);
   std::fflush(stdout);
-  ChildOptions options{descriptor_path(), std::move(arguments)};
+  ChildOptions options{descriptor_path(), std::move(arguments), std::move(variables)};
   Descriptor output;
   if (!output_file.empty()) {
     output.reset(::open(output_file.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));

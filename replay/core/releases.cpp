@@ -100,10 +100,10 @@ Result<void> seal_activation_snapshot(SnapshotWriter& writer, SnapshotHeader mig
 }
 
 Result<void> write_activation_snapshot(Disk& disk, const std::string& to, SnapshotReader& frozen,
-                                       const Application& application, const Activation& activation) {
+                                       const Application& application, const Activation& activation, bool checks_root) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, activation.position.index));
   const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(frozen, application, activation.to, &writer));
-  if (!is_within_break(disk, to, activation)) LOCKSTEP_TRY(check_new_root(activation, migrated.root));
+  if (checks_root && !is_within_break(disk, to, activation)) LOCKSTEP_TRY(check_new_root(activation, migrated.root));
   LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position, application));
   return writer.publish();
 }

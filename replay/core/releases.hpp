@@ -58,9 +58,10 @@ struct Release {
                                                     const JournalPosition& position, const Application& application);
 
 /// Repeats the migration of `frozen`, the old release's last state, and saves the result as a snapshot in the directory
-/// `to`. Fails unless the result has the state hash that `activation` records.
+/// `to`. If `checks_root`, fails unless the result has the state hash that `activation` records.
 [[nodiscard]] Result<void> write_activation_snapshot(Disk& disk, const std::string& to, SnapshotReader& frozen,
-                                                     const Application& application, const Activation& activation);
+                                                     const Application& application, const Activation& activation,
+                                                     bool checks_root = true);
 
 /// Returns true if an operator has confirmed on this node that the state at `activation` may differ from its record.
 [[nodiscard]] bool is_within_break(Disk& disk, const std::string& directory, const Activation& activation);

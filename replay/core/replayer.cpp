@@ -13,6 +13,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
+#include "replay/core/breaks.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_start.hpp"
@@ -46,11 +47,8 @@ Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64
   const std::uint64_t earliest = release.first_batch() + (replaces_first ? 1 : 0);
   if (start.position.index >= earliest && start.position.index <= release.last_batch()) return start;
   if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
-  return fail(
-      ErrorCode::incomplete,
-      fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot replay through an "
-                  "upgrade; use `verify`, `trace` or `blame` with --releases",
-                  directory.path(), release.genesis.release, batch));
+  return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no usable snapshot up to batch {}",
+                                                 directory.path(), release.genesis.release, batch));
 }
 
 /// Returns advice for a hash mismatch at `batch` if another build of the program recorded that batch's hashes.
@@ -80,10 +78,8 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
 }
 
 std::string explain_mismatch(const DataDirectory& directory, std::uint64_t batch) {
-  const auto next = find_break(directory.disk(), directory.path(), batch).value_or(HistoryBreak());
-  if (!next.covers(batch)) return explain_other_build(directory, batch);
-  return fmt::format("the history has a break here: {}; replay from a later snapshot, for example with `--from end`",
-                     next.text());
+  const auto breaks = find_breaks(directory, batch, batch).value_or(std::vector<KnownBreak>());
+  return breaks.empty() ? explain_other_build(directory, batch) : breaks.front().text();
 }
 
 Result<void> save_shard(const Shard& shard, const SavedTables& tables, SnapshotWriter& writer) {
@@ -107,6 +103,8 @@ const char* verdict_name(Verification::Verdict verdict) {
 void to_json(nlohmann::json& out, const Verification& verification) {
   out = {{"verdict", verdict_name(verification.verdict)}, {"equal_up_to_batch", verification.equal_up_to_batch}};
   if (!verification.reason.empty()) out["reason"] = verification.reason;
+  if (!verification.breaks.empty()) out["breaks"] = verification.breaks;
+  if (!verification.left_out.empty()) out["left_out"] = verification.left_out;
 }
 
 Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory, const Application& application,
@@ -454,7 +452,8 @@ Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Appl
     return fail(ErrorCode::usage, fmt::format("seq {} is in the first batch, which needs no snapshot", seq));
   const Position before = LOCKSTEP_TRY(from.after_batch(batch));
   options.loads_all_actors = true;
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(from, application, batch, std::move(options)));
+  const DataDirectory release = LOCKSTEP_TRY(from.replayable_at(before));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(release, application, batch, std::move(options)));
   LOCKSTEP_TRY(replayer->run_to(before));
   LOCKSTEP_TRY(save_snapshot(*replayer, to));
   const Verification verification = LOCKSTEP_TRY(replayer->verify());

@@ -22,6 +22,7 @@
 #include "journal/repair/skips.hpp"
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
+#include "replay/core/history_file.hpp"
 #include "replay/core/lazy_snapshot.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/replay_start.hpp"
@@ -37,6 +38,9 @@ struct Verification {
   std::uint64_t compared = 0;      ///< Number of recorded hashes that were compared.
   std::uint64_t not_recorded = 0;  ///< Number of checkpoints that have no recorded hash.
   std::string reason = {};         ///< Empty if the verdict is `equal`.
+  // A History sets these two.
+  std::vector<KnownBreak> breaks = {};  ///< Those in which the results lie.
+  std::vector<LeftOut> left_out = {};   ///< The parts of the wanted range that have no results.
 };
 
 [[nodiscard]] const char* verdict_name(Verification::Verdict verdict);

@@ -133,7 +133,8 @@ TEST_CASE_FIXTURE(TallyHistory, "the directories of two clusters are not opened 
   batch(1, Tally::add, 1);
   write();
   REQUIRE(testing::write_data_directory(disk, "other", program, journal));
-  check_error(open_replica_pair(disk, {"data", "other"}, {}), ErrorCode::incompatible, "different clusters");
+  check_error(open_replica_pair({must(DataDirectory::open(disk, "data")), must(DataDirectory::open(disk, "other"))}),
+              ErrorCode::incompatible, "different clusters");
 }
 
 TEST_CASE_FIXTURE(TallyHistory, "a replay on two threads gives the busiest shard an executor of its own") {

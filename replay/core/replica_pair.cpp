@@ -80,13 +80,14 @@ Result<void> require_comparable(const ReplicaPair& pair) {
 
 }  // namespace
 
-Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths,
-                                      std::optional<RemoteBundle> remote) {
+Result<ReplicaPair> open_replica_pair(std::vector<DataDirectory> directories, std::optional<RemoteBundle> remote,
+                                      const std::string& remote_name) {
+  Disk& disk = directories[0].disk();
+  const std::array paths{directories[0].path(), remote ? remote_name : directories[1].path()};
   if (std::error_code ignored; std::filesystem::equivalent(paths[0], paths[1], ignored))
     return fail(ErrorCode::usage, fmt::format("{} is listed twice; specify the directories of two nodes", paths[0]));
-  ReplicaPair pair;
-  pair.directories.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, paths[0])));
-  if (!remote) pair.directories.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, paths[1])));
+
+  ReplicaPair pair{std::move(directories)};
   const ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(disk, paths[0])).cluster_id;
   if (cluster_id != (remote ? remote->hashes.origin.cluster : LOCKSTEP_TRY(load_hard_state(disk, paths[1])).cluster_id))
     return fail(ErrorCode::incompatible, fmt::format("{} and {} belong to different clusters", paths[0], paths[1]));

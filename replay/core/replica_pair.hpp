@@ -36,10 +36,11 @@ struct ReplicaPair {
   }
 };
 
-/// Opens the data of two nodes and finds the first checkpoint at which their hashes differ. If `remote` is given, it
-/// supplies the second node's data instead of `paths[1]`. Fails if the nodes belong to different clusters, or if their
-/// hashes cannot be compared.
-[[nodiscard]] Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths,
-                                                    std::optional<RemoteBundle> remote);
+/// Finds the first checkpoint at which the hashes of two nodes differ. If `remote` is given, it supplies the second
+/// node's data, `directories` has one element, and `remote_name` is its name in errors. Fails if the nodes belong to
+/// different clusters, or if their hashes cannot be compared.
+[[nodiscard]] Result<ReplicaPair> open_replica_pair(std::vector<DataDirectory> directories,
+                                                    std::optional<RemoteBundle> remote = {},
+                                                    const std::string& remote_name = {});
 
 }  // namespace lockstep

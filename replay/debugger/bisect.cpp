@@ -688,9 +688,8 @@ nlohmann::json bisection_side_json(const Bisection::Side& side) {
 }  // namespace
 
 Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
-                         std::optional<RemoteBundle> remote, const std::function<void(std::uint64_t)>& on_progress) {
+                         Result<ReplicaPair> opened, const std::function<void(std::uint64_t)>& on_progress) {
   PosixDisk disk;
-  Result<ReplicaPair> opened = open_replica_pair(disk, paths, std::move(remote));
   Bisection found{.batches = opened ? opened->batches() : BatchRange{}};
   // A member whose rebuild differs stops at once, perhaps before its first checkpoint.
   if (opened ? found.batches.last == 0 : opened.error().code == ErrorCode::incomplete) {
@@ -711,6 +710,10 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
   found.cause = Bisection::Cause::unknown;
   if (pair.evidence[0] && pair.evidence[1])
     found.hosts_differ_in = host_differences(pair.evidence[0]->host(), pair.evidence[1]->host());
+  for (DataDirectory& each : pair.directories) {
+    const auto last_equal = each.after_batch(pair.last_equal.batch);
+    if (last_equal) each = each.replayable_at(*last_equal).value_or(each);
+  }
   LOCKSTEP_TRY(Bisector(application, pair, found, on_progress).run());
   explain_hosted_objects(application, directory_to_replay(pair), found);
   return found;

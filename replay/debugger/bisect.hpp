@@ -68,10 +68,10 @@ struct Bisection {
 void to_json(nlohmann::json& out, const Bisection& found);
 
 /// Finds where two nodes diverged. Each of `paths` is one node's data directory, or the diagnostic files that it saved
-/// when it diverged (bundle.hpp). If `remote` is given, it replaces the second path. `on_progress` receives the
+/// when it diverged (bundle.hpp). `opened` is the result of open_replica_pair() for them. `on_progress` receives the
 /// sequence number that a replay has reached.
 [[nodiscard]] Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
-                                       std::optional<RemoteBundle> remote,
+                                       Result<ReplicaPair> opened,
                                        const std::function<void(std::uint64_t seq)>& on_progress = {});
 
 }  // namespace lockstep

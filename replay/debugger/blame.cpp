@@ -338,6 +338,7 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
   }
   summary.verification = LOCKSTEP_TRY(entries.finish());
   if (entries.is_dropping()) {
+    summary.is_withheld = true;
     summary.value.reset();
     summary.later_changes.clear();
   }
@@ -420,6 +421,15 @@ Result<void> find_source_lines(const DataDirectory& directory, const Application
     HostedLineFinder finder(each, options, entries);
     return each.run_to(last);
   });
+}
+
+void BlameSummary::extend(const BlameSummary& later) {
+  entries += later.entries;
+  actor_existed = actor_existed || later.actor_existed;
+  value = later.value;
+  later_changes = later.later_changes;
+  is_partial = is_partial || later.is_partial;
+  is_withheld = later.is_withheld;
 }
 
 std::string BlameEntry::text(std::size_t max_changes) const {

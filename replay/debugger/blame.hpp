@@ -59,7 +59,11 @@ struct BlameSummary {
   std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
   /// What saves of hosted objects have changed after the actor's last handler. No entry lists these changes.
   std::vector<FieldChange> later_changes = {};
-  bool is_partial = false;  ///< True if blame_newest() did not search the start of the range.
+  bool is_partial = false;   ///< True if blame_newest() did not search the start of the range.
+  bool is_withheld = false;  ///< True if a hash mismatch has hidden the last changes, and so the last value.
+
+  /// Continues this summary with that of a later part of the range.
+  void extend(const BlameSummary& later);
 };
 
 /// Passes each change to `receive`, oldest first. If the replay diverges from the recorded state hashes, omits the

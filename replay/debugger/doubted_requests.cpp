@@ -8,12 +8,26 @@
 #include <set>
 
 #include "base/text.hpp"
+#include "journal/format/hash_log.hpp"
+#include "replay/core/bundle.hpp"
 
 namespace lockstep {
 namespace {
 
 /// A larger message is listed only by its type, and a larger reply is not listed.
 constexpr std::size_t max_doubted_bytes = 1024;
+
+/// Returns the first batches of `range` whose results the member of a bundle has sent to clients, as the leader.
+HistoryBreak served_part(Disk& disk, const std::string& bundle, const HistoryBreak& range) {
+  const auto entries = read_hash_entries_from(disk, bundle, range.equal_batch + 1, DoubtedRequests::max_listed);
+
+  HistoryBreak served{range.equal_batch, range.equal_seq, 0};
+  for (const HashEntry& entry : entries.value_or(std::vector<HashEntry>())) {
+    if ((entry.flags & hash_entry_served) == 0) break;
+    served.last_batch = std::min(entry.index, range.last_batch);
+  }
+  return served;
+}
 
 }  // namespace
 
@@ -96,6 +110,21 @@ RepliesBySeq recorded_replies(const Evidence& evidence, const HistoryBreak& rang
     if (replies.size() > DoubtedRequests::max_listed) replies.erase(std::prev(replies.end()));
   }
   return replies;
+}
+
+std::map<std::uint64_t, std::string> told_replies(const DataDirectory& directory, const HistoryBreak& range) {
+  std::map<std::uint64_t, std::string> told;
+  const auto names =
+      directory.with_names_of(directory.release_at(std::min(range.equal_batch + 1, directory.last().batch)));
+  if (!names) return told;
+
+  for (const std::string& bundle : bundles_in(directory.path())) {
+    const HistoryBreak served = served_part(directory.disk(), bundle, range);
+    const auto evidence = served.exists() ? read_bundle_evidence(bundle, 0).value_or(std::nullopt) : std::nullopt;
+    if (!evidence) continue;
+    for (const auto& [seq, reply] : recorded_replies(*evidence, served)) told.emplace(seq, reply.text(*names));
+  }
+  return told;
 }
 
 UnverifiedReplies::UnverifiedReplies(Replayer& replayer) : replayer_(replayer) {

@@ -48,6 +48,11 @@ void from_json(const nlohmann::json& in, DoubtedRequests& doubted);
 /// Returns the replies to the first requests of `range`, as far as `evidence` has them.
 [[nodiscard]] RepliesBySeq recorded_replies(const Evidence& evidence, const HistoryBreak& range);
 
+/// Returns the replies in `range` that the member of `directory` has sent to clients, as far as the evidence of its
+/// bundles has them. `directory` must cover all releases, and may itself be a bundle.
+[[nodiscard]] std::map<std::uint64_t, std::string> told_replies(const DataDirectory& directory,
+                                                                const HistoryBreak& range);
+
 /// Keeps the first replies that a replay has computed since its hashes last matched the recorded ones.
 class UnverifiedReplies final : private DeliveryObserver {
  public:

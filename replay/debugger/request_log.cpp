@@ -26,22 +26,29 @@ DecodedMessage RequestOutcome::decode(const DataDirectory& directory) const {
   return {trap == TrapKind::none ? "" : std::string(trap_name(trap))};
 }
 
+LoggedRequest request_in(const RecordView& record, std::uint64_t batch) {
+  return {.header = *record.header,
+          .actor = record_target(*record.header),
+          .principal = record.prefix().principal,
+          .payload = {record.payload.begin(), record.payload.end()},
+          .batch = batch};
+}
+
 void RequestLog::expect(const BatchView& batch, std::uint64_t first_seq, std::uint64_t last_seq) {
   for (RecordCursor records(batch.payload); const auto record = records.next();) {
     const RecordHeader& header = *record->header;
     if (header.kind != RecordKind::message || header.seq < first_seq || header.seq > last_seq) continue;
-    requests_.emplace_hint(requests_.end(), header.seq,
-                           LoggedRequest{header,
-                                         record_target(*record->header),
-                                         record->prefix().principal,
-                                         {record->payload.begin(), record->payload.end()}});
+    requests_.emplace_hint(requests_.end(), header.seq, request_in(*record, batch.header->index));
     if (header.requester.is_none()) requests_.rbegin()->second.outcome.kind = "no_reply";  // No client is waiting.
   }
 }
 
 RequestOutcome* RequestLog::pending_outcome(std::uint64_t seq) {
   const auto found = requests_.find(seq);
-  return found != requests_.end() && found->second.outcome.is_pending() ? &found->second.outcome : nullptr;
+  if (found == requests_.end() || !found->second.outcome.is_pending()) return nullptr;
+
+  found->second.batch = std::max(found->second.batch, executor_.executed().batch);
+  return &found->second.outcome;
 }
 
 void RequestLog::replied(std::uint64_t seq, const EffectHeader& reply) {
@@ -56,12 +63,12 @@ void RequestLog::declined(std::uint64_t seq, Verdict verdict) {
 
 Result<void> replay_in_groups(Replayer& replayer, std::uint64_t last,
                               const std::function<void(const BatchView&)>& before,
-                              const std::function<Result<void>()>& after) {
+                              const std::function<Result<void>()>& after, const std::function<bool()>& is_done) {
   constexpr std::uint64_t group_bytes = 512U << 10U;
   const DataDirectory& directory = replayer.directory();
   if (replayer.position().batch >= last) return {};
   auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), replayer.position().batch + 1));
-  while (reader.position().index < last) {
+  while (reader.position().index < last && !(is_done && is_done())) {
     for (std::uint64_t bytes = 0; bytes < group_bytes && reader.position().index < last;) {
       const auto batch = LOCKSTEP_TRY(reader.next());
       if (!batch)

@@ -14,7 +14,7 @@ namespace lockstep {
 
 struct RequestOutcome {
   /// "reply", "refused", "no_reply", "trap", "incomplete" (a later handler trapped), "stuck", "retry" (of a request
-  /// that ran earlier), "rejected", or "pending" if the request has no outcome yet.
+  /// that ran earlier), "rejected", "pending" if the request has no outcome yet, or "unknown".
   std::string_view kind = "pending";
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;
@@ -35,7 +35,11 @@ struct LoggedRequest {
   Principal principal = anonymous;
   std::vector<std::byte> payload = {};
   RequestOutcome outcome = {};
+  std::uint64_t batch = 0;  ///< The batch in which it got its outcome, or else its own.
 };
+
+/// Returns the request in a record of the kind `message`, without an outcome.
+[[nodiscard]] LoggedRequest request_in(const RecordView& record, std::uint64_t batch);
 
 class RequestLog : public DeliveryObserver {
  public:
@@ -60,9 +64,10 @@ class RequestLog : public DeliveryObserver {
 };
 
 /// Runs `replayer` to the end of batch `last`, a few thousand records at a time. Calls before() for each batch of such
-/// a group, and after() once the group has run.
+/// a group, and after() once the group has run. Ends early once `is_done`, if set, returns true.
 [[nodiscard]] Result<void> replay_in_groups(Replayer& replayer, std::uint64_t last,
                                             const std::function<void(const BatchView&)>& before,
-                                            const std::function<Result<void>()>& after);
+                                            const std::function<Result<void>()>& after,
+                                            const std::function<bool()>& is_done = {});
 
 }  // namespace lockstep

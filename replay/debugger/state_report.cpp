@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
+#include <set>
 
 #include "actors/src/messages/calls.hpp"
 #include "actors/src/state/arena_check.hpp"
@@ -314,8 +315,10 @@ class StateDiffer {
         is_same_position_(left.position() == right.position() && left.hashes().chain == right.hashes().chain) {}
 
   Result<StateDiff> run(const std::string& path) && {
-    const auto selection = LOCKSTEP_TRY(StateSelection::parse(left_.manifest(), path));
-    LOCKSTEP_TRY(require_equal_layouts(selection));
+    auto parsed = StateSelection::parse(left_.manifest(), path);
+    if (!parsed) parsed = StateSelection::parse(right_.manifest(), path);
+    const auto selection = LOCKSTEP_TRY(std::move(parsed));
+    LOCKSTEP_TRY(find_changed_layouts());
     LOCKSTEP_TRY(selection.actor ? compare_actor(*selection.actor, selection.field) : compare_actors(selection));
     if (selection.actor && !path_exists_)
       return fail(ErrorCode::usage, fmt::format("{} exists in neither state; `state show` lists what exists", path));
@@ -335,20 +338,15 @@ class StateDiffer {
  private:
   using Image = std::span<const std::byte>;
 
-  /// Fails unless the selected actor types have the same layout in both states, which may be from different releases.
-  Result<void> require_equal_layouts(const StateSelection& selection) const {
+  /// The states may be from different releases, but must have an actor type in common.
+  Result<void> find_changed_layouts() {
     bool has_common_type = false;
     for (const auto& [name, layout] : left_.manifest().states()) {
       const std::uint32_t type = left_.manifest().actor_id(name);
       const auto other = right_.manifest().states().find(right_.manifest().actor_name(type));
       if (other == right_.manifest().states().end()) continue;
       has_common_type = true;
-      if (selection.type && *selection.type != type) continue;
-      if (const auto changes = compare(layout, other->second); !changes.empty())
-        return fail(ErrorCode::incompatible,
-                    fmt::format("cannot compare the actors of type {}, because in the second state, {}; name another "
-                                "actor type, or use `state show` on each side",
-                                name, changes[0].text()));
+      if (!compare(layout, other->second).empty()) changed_layouts_.insert(type);
     }
     if (has_common_type) return {};
     return fail(ErrorCode::incompatible, "cannot compare states of different applications: in the second state, " +
@@ -414,13 +412,18 @@ class StateDiffer {
     const std::string name = actor_name(manifest, actor);
     const std::uint64_t found_before = found_;
     try {
-      const StateDescriptor& descriptor = actor_descriptor(manifest, actor);
-      const auto find = [&](Image image) {
-        return image.empty() ? std::nullopt : StateView(descriptor, image).find(field);
+      const auto find = [&](const StateSource& source, Image image) -> std::optional<StateView> {
+        const bool has_field =
+            field.empty() ||
+            parse_actor_path(source.manifest(), join_state_path(actor_name(source.manifest(), actor), field));
+        return image.empty() || !has_field ? std::nullopt
+                                           : StateView(actor_descriptor(source.manifest(), actor), image).find(field);
       };
       const Image current_left = LOCKSTEP_TRY(left_.with_current_objects(actor, left, field));
       const Image current_right = LOCKSTEP_TRY(right_.with_current_objects(actor, right, field));
-      compare_values(join_state_path(name, field), find(current_left), find(current_right));
+      const auto compare =
+          changed_layouts_.contains(actor.type) ? &StateDiffer::compare_by_names : &StateDiffer::compare_values;
+      (this->*compare)(join_state_path(name, field), find(left_, current_left), find(right_, current_right));
       if (!field.empty() || left.empty() || right.empty()) return {};
       compare_timers(name, left, right);
     } catch (const StateError& error) {
@@ -440,6 +443,27 @@ class StateDiffer {
     const std::uint64_t needed = std::min(paging_.offset, most) + std::min(paging_.limit, most) + 1 - found_;
     for (const StateDifference& each : diff(*left, *right, needed))
       add(join_state_path(path, each.path), each.left, each.right);
+  }
+
+  /// Compares values of two layouts. Matches fields by their names, and elements by their keys or indexes.
+  void compare_by_names(const std::string& path, const std::optional<StateView>& left,
+                        const std::optional<StateView>& right) {
+    if ((!left && !right) || diff_.has_more) return;
+    path_exists_ = true;
+    if (!left || !right) return add(path, left, right);
+
+    if (left->size() == 0 || right->size() == 0) {
+      if (left->json() != right->json()) add(path, left, right);
+      return;
+    }
+
+    std::map<std::string, StateView> unmatched;
+    for (const StateEntry& entry : right->entries()) unmatched.emplace(entry.path(path), entry.value);
+    for (const StateEntry& entry : left->entries()) {
+      const auto other = unmatched.extract(entry.path(path));
+      compare_by_names(entry.path(path), entry.value, other ? std::optional(other.mapped()) : std::nullopt);
+    }
+    for (const auto& [entry_path, value] : unmatched) compare_by_names(entry_path, std::nullopt, value);
   }
 
   void compare_timers(const std::string& actor, Image left_image, Image right_image) {
@@ -471,6 +495,7 @@ class StateDiffer {
     if (left != right && count_difference()) diff_.entries.push_back({name, describe(left), describe(right)});
   }
 
+  std::set<std::uint32_t> changed_layouts_;  // Actor types.
   StateSource& left_;
   StateSource& right_;
   Paging paging_;

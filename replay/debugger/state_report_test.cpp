@@ -17,6 +17,25 @@ using namespace testing;
 
 /// A test journal. Records 2 and 3 each create a Purse actor. Record 4 is a payment in which the payer's answered()
 /// handler fails. Record 5 changes no field.
+Result<std::unique_ptr<StateSource>> state_in(const StateAccess& access, const std::string& path,
+                                              const std::string& at) {
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
+  return open_state(access, directory, LOCKSTEP_TRY(directory.resolve(at)));
+}
+
+Result<StatePair> open_replicas(const StateAccess& access, const std::string& a, const std::string& b,
+                                const std::string& at) {
+  const auto left = LOCKSTEP_TRY(DataDirectory::open(access.disk, a));
+  const auto right = LOCKSTEP_TRY(DataDirectory::open(access.disk, b));
+  const Position position = LOCKSTEP_TRY(common_position(left, right, at, access.application != nullptr));
+
+  StatePair pair;
+  pair.left = LOCKSTEP_TRY(open_state(access, left, position));
+  pair.right = LOCKSTEP_TRY(open_state(access, right, position));
+  LOCKSTEP_TRY(require_replicas(pair, a, b));
+  return pair;
+}
+
 struct Purses {
   void write(const std::string& path, std::int64_t opening_balance = 100) {
     MemoryJournal journal(Genesis({.shards = 2, .checkpoint_interval = 1}, purses.digest()), purses.schema_id(), 0);
@@ -32,7 +51,7 @@ struct Purses {
     REQUIRE(write_data_directory(disk, path, purses, journal, {4}));
   }
   StateDiff between(const char* from, const char* to, const char* path = "") {
-    return must(diff_states(*must(open_state(access, "a", from)), *must(open_state(access, "a", to)), path));
+    return must(diff_states(*must(state_in(access, "a", from)), *must(state_in(access, "a", to)), path));
   }
 
   const Application& purses = application<Purse>();
@@ -67,12 +86,12 @@ TEST_CASE_FIXTURE(Purses, "a corrupt image in a snapshot is neither shown nor co
   for (const SnapshotArena& arena : snapshot.arenas())
     if (arena.actor_type != 0)
       disk.overwrite(path, arena.offset + sizeof(ArenaHeader) + sizeof(ActorHeader), std::vector{std::byte{1}});
-  const StatePair pair = must(open_replicas(access, path, path, ""));
+  const StatePair pair = StatePair{must(open_state(access, path, "")), must(open_state(access, path, ""))};
   check_error(diff_states(*pair.left, *pair.right, ""), ErrorCode::corrupt, "the state of purse/");
   check_error(diff_states(*pair.left, *pair.right, "purse/1"), ErrorCode::corrupt, "purse/1");
-  check_error(diff_states(*must(open_state(access, "a", "3")), *pair.right, ""), ErrorCode::corrupt, "purse/1");
+  check_error(diff_states(*must(state_in(access, "a", "3")), *pair.right, ""), ErrorCode::corrupt, "purse/1");
   check_error(show_state(*pair.left, "purse/2"), ErrorCode::corrupt, "purse/2");
-  CHECK(must(show_state(*must(open_state(access, "a", "4")), "purse/1.balance")).value->text == "70");
+  CHECK(must(show_state(*must(state_in(access, "a", "4")), "purse/1.balance")).value->text == "70");
 }
 
 TEST_CASE_FIXTURE(Purses, "two directories are compared at the given position, or at their newest common snapshot") {
@@ -107,7 +126,7 @@ TEST_CASE_FIXTURE(TallyHistory, "a state diff lists a cancelled timer and a call
   const auto last_difference = [&](const char* from, const char* to, const char* path) {
     const StateAccess access{disk, &program};
     const StateDiff diff =
-        must(diff_states(*must(open_state(access, "data", from)), *must(open_state(access, "data", to)), path));
+        must(diff_states(*must(state_in(access, "data", from)), *must(state_in(access, "data", to)), path));
     REQUIRE(!diff.entries.empty());
     return diff.entries.back();
   };
@@ -189,7 +208,7 @@ TEST_CASE("the bytes of an actor are those of its fields, its headers and its fr
   MemoryDisk disk;
   REQUIRE(write_data_directory(disk, "a", program, journal, {2}));
   const auto show = [&](const char* path, const Application* with) {
-    return must(show_state(*must(open_state({disk, with}, "a", "")), path, {}, with));
+    return must(show_state(*must(state_in({disk, with}, "a", "end")), path, {}, with));
   };
   const auto bytes_of = [](const StatePage& page, std::size_t i) { return page.entries.at(i).memory.value().bytes; };
 

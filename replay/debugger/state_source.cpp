@@ -12,6 +12,7 @@
 #include "base/text.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "replay/core/actor_names.hpp"
+#include "replay/core/breaks.hpp"
 #include "replay/debugger/hosted_tracker.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
@@ -158,12 +159,9 @@ class ReplayedState final : public StateSource {
 
 namespace {
 
-bool is_directory_on(Disk& disk, const std::string& path) {
-  return disk.list(path).has_value();
-}
-
-bool has_snapshot_at(const DataDirectory& directory, const Position& position) {
-  return position.ends_batch && std::ranges::count(directory.snapshots(), position.batch, &Position::batch) != 0;
+bool is_in_break(const DataDirectory& directory, const Position& position) {
+  const auto breaks = find_breaks(directory, position.batch, position.batch);
+  return !breaks || !breaks->empty();
 }
 
 std::string available_snapshots(const DataDirectory& directory) {
@@ -176,47 +174,13 @@ std::unexpected<Error> needs_actor_code(const std::string& available) {
               available + "; to replay to another position, run this command with your application's executable");
 }
 
-/// Replays to `position`, from a snapshot that includes no batch after `start_batch`.
-Result<std::unique_ptr<StateSource>> replay_state(const StateAccess& access, const DataDirectory& directory,
-                                                  std::uint64_t start_batch, const Position& position) {
-  auto state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(position.batch))));
-  LOCKSTEP_TRY(state->load(start_batch, access));
-  LOCKSTEP_TRY(state->run_to(position));
-  return std::unique_ptr<StateSource>(std::move(state));
-}
-
-Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, const DataDirectory& directory,
-                                                   const Position& position) {
-  if (!has_snapshot_at(directory, position)) {
-    if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
-    return replay_state(access, directory, position.completed_batch(), position);
-  }
-  const StateFallback fallback = [=](const Error& damage) -> Result<std::unique_ptr<StateSource>> {
-    if (access.application == nullptr) return std::unexpected(damage);
-    const auto release = directory.only(directory.release_at(position.batch));
-    if (!release || position.batch <= release->first().batch) return std::unexpected(damage);
-    log(LogLevel::warning, "snapshot", "skipped: {}", damage.message);
-    return replay_state(access, directory, position.batch - 1, position);
-  };
-  auto state = open_snapshot_state(access, directory.path() + "/" + snapshot_name(position.batch), fallback);
-  if (!state) return fallback(state.error());
-  return state;
-}
-
-Result<std::unique_ptr<StateSource>> open_state_after(const StateAccess& access, const std::string& path,
-                                                      std::uint64_t batch) {
-  auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
-  const Position position = LOCKSTEP_TRY(directory.after_batch(batch));
-  return open_state_at(access, directory, position);
-}
-
 Result<Position> newest_common_snapshot(const DataDirectory& left, const DataDirectory& right) {
   for (const Position& position : std::views::reverse(left.snapshots()))
     if (has_snapshot_at(right, position)) return position;
   return needs_actor_code(available_snapshots(left) + ", and " + available_snapshots(right));
 }
 
-Result<Position> common_position(const DataDirectory& left, const DataDirectory& right, const std::string& at) {
+Result<Position> resolve_in_both(const DataDirectory& left, const DataDirectory& right, const std::string& at) {
   const std::uint64_t first = std::max(left.first().batch, right.first().batch);
   const std::uint64_t last = std::min(left.last().batch, right.last().batch);
   if (first > last)
@@ -232,31 +196,54 @@ Result<Position> common_position(const DataDirectory& left, const DataDirectory&
   return on_left.batch <= on_right.batch ? on_left : on_right;
 }
 
-Result<StatePair> open_directories(const StateAccess& access, const std::string& left_path,
-                                   const std::string& right_path, const std::string& at) {
-  auto left = LOCKSTEP_TRY(DataDirectory::open(access.disk, left_path));
-  auto right = LOCKSTEP_TRY(DataDirectory::open(access.disk, right_path));
+}  // namespace
+
+bool has_snapshot_at(const DataDirectory& directory, const Position& position) {
+  return position.ends_batch && std::ranges::count(directory.snapshots(), position.batch, &Position::batch) != 0;
+}
+
+Result<std::unique_ptr<StateSource>> replay_state(const StateAccess& access, const DataDirectory& directory,
+                                                  const Position& start, const Position& position) {
+  auto state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.replayable_at(start)));
+  LOCKSTEP_TRY(state->load(start.completed_batch(), access));
+  LOCKSTEP_TRY(state->run_to(position));
+  return std::unique_ptr<StateSource>(std::move(state));
+}
+
+Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const DataDirectory& directory,
+                                                const Position& position) {
+  if (!has_snapshot_at(directory, position)) {
+    if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
+    return replay_state(access, directory, position, position);
+  }
+
+  const StateFallback fallback = [=](const Error& damage) -> Result<std::unique_ptr<StateSource>> {
+    const std::uint64_t first_batch =
+        std::max(directory.release_at(position.batch).first_batch(), directory.first().batch);
+    if (access.application == nullptr || position.batch <= first_batch) return std::unexpected(damage);
+    log(LogLevel::warning, "snapshot", "skipped: {}", damage.message);
+    return replay_state(access, directory, LOCKSTEP_TRY(directory.after_batch(position.batch - 1)), position);
+  };
+  auto state = open_snapshot_state(access, directory.path() + "/" + snapshot_name(position.batch), fallback);
+  if (!state) return fallback(state.error());
+  return state;
+}
+
+Result<Position> common_position(const DataDirectory& left, const DataDirectory& right, const std::string& at,
+                                 bool can_replay) {
+  if (!at.empty()) return resolve_in_both(left, right, at);
+
   for (const DataDirectory* each : {&left, &right}) {
-    if (!at.empty()) break;
     if (each->corruption()) return std::unexpected(*each->corruption());
-    if (access.application != nullptr && each->last_hashed_batch() <= each->first().batch &&
-        each->last() != each->first())
+    if (can_replay && each->last_hashed_batch() <= each->first().batch && each->last() != each->first())
       return fail(
           ErrorCode::incomplete,
           fmt::format("{} has no recorded hashes, so the state that its node held is unknown; take a snapshot of "
                       "the node, or use --at to compare replays",
                       each->path()));
   }
-  const Position position =
-      LOCKSTEP_TRY(access.application == nullptr && at.empty() ? newest_common_snapshot(left, right)
-                                                               : common_position(left, right, at));
-  StatePair pair;
-  pair.left = LOCKSTEP_TRY(open_state_at(access, left, position));
-  pair.right = LOCKSTEP_TRY(open_state_at(access, right, position));
-  return pair;
+  return can_replay ? resolve_in_both(left, right, at) : newest_common_snapshot(left, right);
 }
-
-}  // namespace
 
 Result<AsideSaver::Image> StateSource::with_current_objects(const Address& actor, AsideSaver::Image image,
                                                             const std::string& field) {
@@ -298,17 +285,10 @@ void to_json(nlohmann::json& out, const StateOrigin& origin) {
 
 Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
                                                 const std::string& at) {
-  if (!is_directory_on(access.disk, path)) {
-    auto state = LOCKSTEP_TRY(open_snapshot_state(access, path));
-    if (at.empty() || at == std::to_string(state->position().seq)) return state;
-    return fail(ErrorCode::usage, fmt::format("{} holds only the state at {}; use a data directory for other positions",
-                                              path, state->position().text()));
-  }
-  auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
-  const bool use_snapshot = at.empty() && access.application == nullptr && !directory.snapshots().empty();
-  const Position position = LOCKSTEP_TRY(use_snapshot ? Result<Position>(directory.snapshots().back())
-                                                      : directory.resolve(at.empty() ? "end" : at));
-  return open_state_at(access, directory, position);
+  auto state = LOCKSTEP_TRY(open_snapshot_state(access, path));
+  if (at.empty() || at == std::to_string(state->position().seq)) return state;
+  return fail(ErrorCode::usage, fmt::format("{} holds only the state at {}; use a data directory for other positions",
+                                            path, state->position().text()));
 }
 
 PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::move(access)), path_(std::move(path)) {}
@@ -350,6 +330,10 @@ bool PausedReplay::prepare_to_continue(const DataDirectory& current) {
 Result<void> PausedReplay::approach(const std::string& at) {
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
   target_ = LOCKSTEP_TRY(directory.resolve(at));
+  if (is_in_break(directory, target_)) return fail(ErrorCode::incomplete, at + " is in a break");
+  if (!directory.has_state(directory.release_at(target_.batch), target_.completed_batch()))
+    return fail(ErrorCode::incomplete, at + " precedes the first snapshot of its release");
+
   const bool continues = prepare_to_continue(directory);
   // Take the replay out of state_ and put it back only on success, because it is unusable after an error.
   std::unique_ptr<ReplayedState> state = std::move(state_);
@@ -372,7 +356,7 @@ bool PausedReplay::retarget(const std::string& at) {
   const auto directory = DataDirectory::open(access_.disk, path_);
   if (!directory) return false;
   const auto target = directory->resolve(at);
-  if (!target || target->seq > paused_seq_ + 2 * margin_records) return false;
+  if (!target || target->seq > paused_seq_ + 2 * margin_records || is_in_break(*directory, *target)) return false;
   target_ = *target;
   return prepare_to_continue(*directory);
 }
@@ -401,16 +385,8 @@ void PausedReplay::avoid_snapshot() {
   state_.reset();
 }
 
-Result<StatePair> open_replicas(const StateAccess& access, const std::string& left, const std::string& right,
-                                const std::string& at) {
-  StatePair pair;
-  if (!is_directory_on(access.disk, left)) pair.left = LOCKSTEP_TRY(open_state(access, left, at));
-  if (!is_directory_on(access.disk, right)) pair.right = LOCKSTEP_TRY(open_state(access, right, at));
-  if (pair.left && pair.right) return pair;
-  if (!pair.left && !pair.right) pair = LOCKSTEP_TRY(open_directories(access, left, right, at));
-  if (!pair.left) pair.left = LOCKSTEP_TRY(open_state_after(access, left, pair.right->position().batch));
-  if (!pair.right) pair.right = LOCKSTEP_TRY(open_state_after(access, right, pair.left->position().batch));
-  if (pair.left->hashes().chain == pair.right->hashes().chain) return pair;
+Result<void> require_replicas(const StatePair& pair, const std::string& left, const std::string& right) {
+  if (pair.left->hashes().chain == pair.right->hashes().chain) return {};
   return fail(
       ErrorCode::incompatible,
       fmt::format("{} and {} are not replicas: their journals differ at or before batch {}; to compare unrelated "

@@ -82,10 +82,17 @@ struct StateAccess {
   std::function<void(std::uint64_t seq)> on_progress = {};
 };
 
-/// Opens a snapshot file, or a data directory at the position `at` (see DataDirectory::resolve()). An empty `at` means
-/// the end of the journal or, without an application, the newest snapshot.
+/// Opens the snapshot file `path`. Fails unless `at` is empty or the snapshot's sequence number.
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
                                                               const std::string& at);
+/// Opens the state at a position of `directory`, which must cover all releases.
+[[nodiscard]] Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const DataDirectory& directory,
+                                                              const Position& position);
+/// Replays to `position` from a snapshot that includes no batch after `start`, even if a later one exists.
+[[nodiscard]] Result<std::unique_ptr<StateSource>> replay_state(const StateAccess& access,
+                                                                const DataDirectory& directory, const Position& start,
+                                                                const Position& position);
+[[nodiscard]] bool has_snapshot_at(const DataDirectory& directory, const Position& position);
 
 /// Speeds up repeated lookups of nearby journal positions. Keeps a replay paused shortly before the last requested
 /// position, so that a forked process can continue from there instead of replaying from a snapshot.
@@ -96,7 +103,7 @@ class PausedReplay {
   ~PausedReplay();
 
   /// Advances the replay and pauses it shortly before the journal position `at`. A replay cannot go backwards, so it
-  /// restarts from a snapshot if it is already past `at`.
+  /// restarts from a snapshot if it is already past `at`. Fails in a break, which only a History can explain.
   [[nodiscard]] Result<void> approach(const std::string& at);
   /// Makes `at` the target, and returns true, if approach() would have left the replay where it paused it, and the
   /// replay has not passed `at` since. Requires a successful approach().
@@ -134,10 +141,12 @@ struct StatePair {
   std::unique_ptr<StateSource> right;
 };
 
-/// Opens two data directories or snapshot files. If one side is a snapshot, a directory is opened at that snapshot's
-/// position. Two directories are opened at `at`, or by default at the last position that both nodes have hashed. Fails
-/// if the journals differ at that position.
-[[nodiscard]] Result<StatePair> open_replicas(const StateAccess& access, const std::string& left,
-                                              const std::string& right, const std::string& at);
+/// Returns the position `at` of two replicas, or by default the last one that both nodes have hashed. Without
+/// `can_replay`, the default is their newest common snapshot.
+[[nodiscard]] Result<Position> common_position(const DataDirectory& left, const DataDirectory& right,
+                                               const std::string& at, bool can_replay);
+
+/// Fails unless two states come from the same journal.
+[[nodiscard]] Result<void> require_replicas(const StatePair& pair, const std::string& left, const std::string& right);
 
 }  // namespace lockstep

@@ -52,10 +52,10 @@ Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOpti
     const Position through = LOCKSTEP_TRY(directory.resolve_before(target.substr(dots + 2)));
     if (through.batch < after.batch || through.seq < after.seq)
       return fail(ErrorCode::usage, fmt::format("the range {} ends before it starts", target));
-    return TraceRoots{after, through, true};
+    return TraceRoots{options.resumes_after.value_or(after), through, true};
   }
   const Position at = LOCKSTEP_TRY(directory.resolve(target));
-  if (const auto& start = directory.release().start; start && at.batch == start->position.index)
+  if (const auto& start = directory.release_at(at.batch).start; start && at.batch == start->position.index)
     return fail(ErrorCode::usage,
                 fmt::format("seq {} ran no handler: the record activates release {}", at.seq, start->to.release));
   if (at == directory.first())
@@ -221,8 +221,7 @@ Result<std::string> explain_skip(const DataDirectory& directory, const Applicati
   const auto skip = std::ranges::find(skips.all, id, &Skip::invocation);
   if (skip == skips.all.end() || skip->scope() == SkipScope::invocation) return std::string();
 
-  return fmt::format("{}\nto run it without the skip: {}", describe_skip(application, *skip, true),
-                     "replay gdb --at " + id.text());
+  return describe_skip(application, *skip, true);
 }
 
 Result<std::string> explain_empty_trace(const DataDirectory& directory, const TraceRoots& roots) {
@@ -302,7 +301,7 @@ Result<void> add_timer_origin(const DataDirectory& directory, const Application&
   const bool has_earlier_release = directory.release().start.has_value();
   tree.setter_note = fmt::format("set at or before seq {}, {}", directory.first().seq,
                                  has_earlier_release ? "where the replay of this release starts; an earlier release is "
-                                                       "searched only if the journal has it and --releases has its "
+                                                       "searched only if the history has its journal and its "
                                                        "executable, of lockstep 0.6 or later"
                                                      : "which is the oldest kept state");
   return {};
@@ -375,12 +374,12 @@ class LinkFollower {
     if (!delivery) return {};
     const Release& release = whole.release_at(delivery->batch);
     if (!release.is_run_by(application_)) {
-      set_notes(fmt::format("another program or release received this entry; with its executable, trace seq {} of {}",
+      set_notes(fmt::format("another program or release received this entry; to continue, trace seq {} of {}",
                             delivery->seq, whole.path()));
       return {};
     }
-    const DataDirectory directory = LOCKSTEP_TRY(whole.only(release));
-    roots.after = LOCKSTEP_TRY(directory.after_batch(delivery->batch - 1));
+    roots.after = LOCKSTEP_TRY(whole.after_batch(delivery->batch - 1));
+    const DataDirectory directory = LOCKSTEP_TRY(whole.replayable_at(roots.after));
     const TraceOptions options{
         .target = {}, .max_invocations = options_.max_invocations, .ignore_mismatch = options_.ignore_mismatch};
     const TraceSummary summary =
@@ -493,10 +492,9 @@ void to_json(nlohmann::json& out, const CausalTree& tree) {
   }
 }
 
-Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
-                                                               const TraceOptions& options) {
+Result<std::pair<Position, Position>> traced_range(const DataDirectory& directory, const TraceOptions& options) {
   const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
-  return std::pair(roots.after.completed_batch() + 1, roots.through.batch);
+  return std::pair(roots.after, roots.through);
 }
 
 Result<TraceSummary> trace(const DataDirectory& directory, const Application& application, const TraceOptions& options,
@@ -510,8 +508,10 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
   TraceSummary summary = LOCKSTEP_TRY(extends_trees ? trace_roots(directory, application, options, roots, hold)
                                                     : trace_roots(directory, application, options, roots, receive));
   const bool is_withheld = summary.verification.verdict == Verification::Verdict::diverged && !options.ignore_mismatch;
-  if (roots.through.invocation && summary.note.empty())
+  if (roots.through.invocation && summary.note.empty()) {
     summary.note = LOCKSTEP_TRY(explain_skip(directory, application, *roots.through.invocation));
+    if (!summary.note.empty()) summary.skipped = roots.through.invocation;
+  }
   if (summary.trees == 0 && summary.note.empty() && !is_withheld)
     summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
   for (CausalTree& tree : held) {

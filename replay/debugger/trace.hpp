@@ -58,8 +58,9 @@ struct TraceOptions {
   std::string target;
   /// Also follows the timers that the traced handlers set, for this many firings. Must be 0 if `target` is a range.
   std::uint64_t timer_firings = 0;
-  std::uint64_t max_invocations = 10'000;  ///< Maximum handler calls traced per request or timer firing.
-  bool ignore_mismatch = false;            ///< Continues after the replay has diverged from the recorded hashes.
+  std::uint64_t max_invocations = 10'000;      ///< Maximum handler calls traced per request or timer firing.
+  bool ignore_mismatch = false;                ///< Continues after the replay has diverged from the recorded hashes.
+  std::optional<Position> resumes_after = {};  ///< If set, replaces the start of the range.
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Finds the origin of a timer that was pending when the traced release began. May be empty.
   std::function<std::optional<TimerOrigin>(const TimerName&)> find_earlier_origin = {};
@@ -74,13 +75,14 @@ struct TraceOptions {
 struct TraceSummary {
   std::uint64_t trees = 0;
   std::uint64_t invocations = 0;
-  std::string note = {};  ///< Explains why no handler ran, or that the trace stopped at an upgrade.
+  std::string note = {};                     ///< Explains why no handler ran, or that the trace stopped at an upgrade.
+  std::optional<InvocationId> skipped = {};  ///< The target, if `note` describes its skip.
   Verification verification = {};
 };
 
-/// Returns the first and last batch that can contain a request or timer firing selected by `options.target`.
-[[nodiscard]] Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
-                                                                             const TraceOptions& options);
+/// Returns the positions before the first and after the last request or timer firing that `options.target` selects.
+[[nodiscard]] Result<std::pair<Position, Position>> traced_range(const DataDirectory& directory,
+                                                                 const TraceOptions& options);
 
 /// Passes `receive` one tree of handler calls for each traced request or timer. If the replay diverges from the node's
 /// recorded hashes, omits the trees that end after the last matching hash.

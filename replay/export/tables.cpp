@@ -14,6 +14,7 @@
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/request_log.hpp"
 #include "replay/debugger/state_report.hpp"
+#include "replay/debugger/verified_queue.hpp"
 
 namespace lockstep {
 namespace {
@@ -438,19 +439,18 @@ class StateExporter {
 class EventExporter final : InvocationObserver {
  public:
   /// Observes `host` until this object is destroyed. An empty `only` selects all actors of the type.
-  EventExporter(HostHandle host, const DataDirectory& directory, TableSink& sink, const ActorType& type,
-                std::optional<Address> only, const StreamType& stream)
-      : host_(host), directory_(directory), sink_(sink), type_(type), only_(only), stream_(stream) {
+  EventExporter(HostHandle host, const DataDirectory& directory, VerifiedQueue<std::vector<TableCell>>& rows,
+                const ActorType& type, std::optional<Address> only, const StreamType& stream)
+      : host_(host), directory_(directory), rows_(rows), type_(type), only_(only), stream_(stream) {
     host_.observe_invocations(this);
   }
   ~EventExporter() { host_.observe_invocations(nullptr); }
-
-  Result<void> status;
 
  private:
   void before(const Invocation& invocation) override {
     const Actor& actor = invocation.actor;
     const Delivery& delivery = invocation.delivery;
+    batch_ = invocation.info.id.batch;
     if (!delivery.is_invoked) cause_ = request_of(delivery);
     if (!invocation.is_first || actor.type->id != type_.id || only_.value_or(delivery.target) != delivery.target)
       return;
@@ -458,28 +458,30 @@ class EventExporter final : InvocationObserver {
   }
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer>) override {
     const auto last = last_events_.extract(&actor);
-    if (last.empty() || trap != TrapKind::none || !status) return;
+    if (last.empty() || trap != TrapKind::none) return;
     const CurrentArena current(*actor.arena);
     stream_.log_in(actor.root()).for_each(last.mapped(), [&](std::uint64_t number, const detail::StoredEvent& event) {
       DecodedMessage message = decode_message(directory_, event.message_type, event.message());
-      const TableCell row[] = {key_cell(actor.address()),
-                               number_cell(number),
-                               cause_ ? number_cell(cause_->seq) : TableCell(),
-                               {CellKind::string, time_text(event.time_ns)},
-                               {CellKind::string, std::move(message.type)},
-                               optional_cell(CellKind::json, std::move(message.json))};
-      return (status = sink_.add(0, row)).has_value();
+      std::vector<TableCell> row{key_cell(actor.address()),
+                                 number_cell(number),
+                                 cause_ ? number_cell(cause_->seq) : TableCell(),
+                                 {CellKind::string, time_text(event.time_ns)},
+                                 {CellKind::string, std::move(message.type)},
+                                 optional_cell(CellKind::json, std::move(message.json))};
+      rows_.add(batch_, std::move(row));
+      return true;
     });
   }
 
   HostHandle host_;
   const DataDirectory& directory_;
-  TableSink& sink_;
+  VerifiedQueue<std::vector<TableCell>>& rows_;
   const ActorType& type_;
   std::optional<Address> only_;
   const StreamType& stream_;
   std::map<const Actor*, std::uint64_t> last_events_;  // Of the selected actors, before the running transaction.
   std::optional<RequestId> cause_;
+  std::uint64_t batch_ = 0;
 };
 
 /// Passes on the rows of one attempt at a replay, except those that earlier attempts have passed on.
@@ -502,17 +504,16 @@ class ResumedSink final : public TableSink {
   std::uint64_t rows_ = 0;
 };
 
-/// Replays to `start`, lets `add_rows` continue the replay, and verifies it.
+/// Replays to `start`, and lets `add_rows` continue and verify the replay.
 Result<Verification> export_replay(const HistoryRange& range, const Position& start, TableSink& sink,
-                                   const std::function<Result<void>(Replayer&, TableSink&)>& add_rows) {
+                                   const std::function<Result<Verification>(Replayer&, TableSink&)>& add_rows) {
   auto opened = LOCKSTEP_TRY(
       Replayer::open(range.directory, range.application, start.completed_batch(), {.on_progress = range.on_progress}));
   std::uint64_t passed_rows = 0;
   return retry_before_damage(opened, [&](Replayer& replayer) -> Result<Verification> {
     LOCKSTEP_TRY(replayer.run_to(start));
     ResumedSink resumed(sink, passed_rows);
-    LOCKSTEP_TRY(add_rows(replayer, resumed));
-    return replayer.verify();
+    return add_rows(replayer, resumed);
   });
 }
 
@@ -531,24 +532,70 @@ Result<void> add_request(const DataDirectory& directory, const LoggedRequest& re
                            optional_cell(CellKind::json, std::move(message.json)),
                            {CellKind::string, std::string(request.outcome.kind)},
                            optional_cell(CellKind::string, std::move(reply.type)),
-                           optional_cell(CellKind::json, std::move(reply.json))};
+                           optional_cell(CellKind::json, std::move(reply.json)),
+                           {}};
   return sink.add(0, row);
 }
 
-Result<void> add_replayed_requests(const HistoryRange& range, Replayer& replayer, TableSink& sink) {
+Result<Verification> add_replayed_requests(const HistoryRange& range, Replayer& replayer, TableSink& sink,
+                                           std::uint64_t& listed_seq) {
+  Result<void> written;
+  listed_seq = range.after.seq;
+  const auto write = [&](const LoggedRequest& request) {
+    if (written) written = add_request(range.directory, request, sink);
+    listed_seq = std::max(listed_seq, request.header.seq);
+  };
+  // Only a request that was pending at the last equal hash can precede a listed one.
+  std::vector<LoggedRequest> unconfirmed;
+  VerifiedQueue<LoggedRequest> requests(replayer, false, write, [&](LoggedRequest& request) {
+    if (request.header.seq < listed_seq) unconfirmed.push_back(std::move(request));
+  });
+
   RequestLog log(replayer.execution());
   const auto is_pending = [](const auto& each) { return each.second.outcome.is_pending(); };
-  const auto add_requests = [&](bool is_end) -> Result<void> {
-    for (const auto& each : log.requests())
-      if (is_end || !is_pending(each)) LOCKSTEP_TRY(add_request(range.directory, each.second, sink));
+  const auto queue_requests = [&](bool is_end) {
+    for (auto& each : log.requests())
+      if (is_end || !is_pending(each)) requests.add(each.second.batch, std::move(each.second));
     std::erase_if(log.requests(), std::not_fn(is_pending));
-    return {};
+    return written;
   };
   const auto expect = [&](const BatchView& batch) { log.expect(batch, range.after.seq + 1, range.last.seq); };
-  LOCKSTEP_TRY(replay_in_groups(replayer, range.last.batch, expect, [&] { return add_requests(false); }));
-  if (!log.requests().empty())
+
+  LOCKSTEP_TRY(replay_in_groups(
+      replayer, range.last.batch, expect, [&] { return queue_requests(false); },
+      [&] { return requests.is_dropping(); }));
+  if (!log.requests().empty() && !requests.is_dropping())
     LOCKSTEP_TRY(replayer.run_through(UINT64_MAX, [&] { return std::ranges::none_of(log.requests(), is_pending); }));
-  return add_requests(true);
+  for (auto& [seq, request] : log.requests())
+    if (request.outcome.is_pending()) request.batch = replayer.position().batch;
+  LOCKSTEP_TRY(queue_requests(true));
+
+  const Verification verification = LOCKSTEP_TRY(requests.finish());
+  for (LoggedRequest& request : unconfirmed) {
+    request.outcome = {"unknown"};
+    write(request);
+  }
+  if (!requests.is_dropping()) listed_seq = range.last.seq;
+  LOCKSTEP_TRY(written);
+  return verification;
+}
+
+Result<Verification> add_replayed_events(const HistoryRange& range, Replayer& replayer, const ActorType& type,
+                                         const std::optional<Address>& only, const StreamType& stream,
+                                         TableSink& sink) {
+  Result<void> written;
+  VerifiedQueue<std::vector<TableCell>> rows(replayer, false, [&](const std::vector<TableCell>& row) {
+    if (written) written = sink.add(0, row);
+  });
+  {
+    const EventExporter events(replayer.execution().host(0), range.directory, rows, type, only, stream);
+    LOCKSTEP_TRY(replayer.run_through(range.last.completed_batch(), [&] { return rows.is_dropping() || !written; }));
+    if (!rows.is_dropping() && written) LOCKSTEP_TRY(replayer.run_to(range.last));
+  }
+
+  const Verification verification = LOCKSTEP_TRY(rows.finish());
+  LOCKSTEP_TRY(written);
+  return verification;
 }
 
 }  // namespace
@@ -558,39 +605,65 @@ Result<StateOrigin> export_state(StateSource& source, TableSink& sink) {
   return source.finish();
 }
 
-Result<Verification> export_requests(const HistoryRange& range, TableSink& sink) {
+ExportedTable requests_table(const DataDirectory& directory) {
   using enum TableColumn::Type;
-  const ExportedTable table{"requests",
-                            {{"seq", integer},
-                             {"time"},
-                             {"session", unsigned64},
-                             {"request", unsigned64},
-                             {"principal", unsigned64},
-                             {"actor_type"},
-                             {"actor", key_column_type(range.directory.manifest())},
-                             {"type"},
-                             {"fields"},
-                             {"outcome"},
-                             {"reply_type"},
-                             {"reply"}},
-                            &range.directory.decoder()};
-  LOCKSTEP_TRY(sink.begin({&table, 1}));
+  return {"requests",
+          {{"seq", integer},
+           {"time"},
+           {"session", unsigned64},
+           {"request", unsigned64},
+           {"principal", unsigned64},
+           {"actor_type"},
+           {"actor", key_column_type(directory.manifest())},
+           {"type"},
+           {"fields"},
+           {"outcome"},
+           {"reply_type"},
+           {"reply"},
+           {"told"}},
+          &directory.decoder()};
+}
+
+ExportedTable events_table(const DataDirectory& directory) {
+  using enum TableColumn::Type;
+  return {"events",
+          {{"actor", key_column_type(directory.manifest())},
+           {"number", integer},
+           {"seq", integer},
+           {"time"},
+           {"type"},
+           {"fields"}},
+          &directory.decoder()};
+}
+
+Result<Verification> export_requests(const HistoryRange& range, TableSink& sink, std::uint64_t& listed_seq) {
   const Position start = LOCKSTEP_TRY(range.directory.after_batch(range.after.completed_batch()));
   return export_replay(range, start, sink, [&](Replayer& replayer, TableSink& rows) {
-    return add_replayed_requests(range, replayer, rows);
+    return add_replayed_requests(range, replayer, rows, listed_seq);
   });
 }
 
+Result<void> export_unknown_requests(const DataDirectory& directory, std::uint64_t first_seq, std::uint64_t last_seq,
+                                     TableSink& sink) {
+  if (first_seq > last_seq) return {};
+  const Position first = LOCKSTEP_TRY(directory.at_seq(first_seq));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), first.batch));
+
+  while (reader.position().seq < last_seq) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) break;
+    for (RecordCursor records(batch->payload); const auto record = records.next();) {
+      const RecordHeader& header = *record->header;
+      if (header.kind != RecordKind::message || header.seq < first_seq || header.seq > last_seq) continue;
+      LoggedRequest request = request_in(*record, batch->header->index);
+      request.outcome = {"unknown"};
+      LOCKSTEP_TRY(add_request(directory, request, sink));
+    }
+  }
+  return {};
+}
+
 Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink) {
-  using enum TableColumn::Type;
-  const ExportedTable table{"events",
-                            {{"actor", key_column_type(range.directory.manifest())},
-                             {"number", integer},
-                             {"seq", integer},
-                             {"time"},
-                             {"type"},
-                             {"fields"}},
-                            &range.directory.decoder()};
   std::vector<std::string> names;
   for (const ActorType& type : range.application.actors()) {
     for (const StreamType& each : type.streams) {
@@ -599,11 +672,8 @@ Result<Verification> export_events(const HistoryRange& range, const std::string&
       const auto actors =
           StateSelection::parse(range.directory.manifest(), stream.substr(0, stream.size() - each.name.size() - 1));
       if (!actors || actors->type != type.id || !actors->field.empty()) continue;
-      LOCKSTEP_TRY(sink.begin({&table, 1}));
-      return export_replay(range, range.after, sink, [&](Replayer& replayer, TableSink& rows) -> Result<void> {
-        EventExporter events(replayer.execution().host(0), range.directory, rows, type, actors->actor, each);
-        LOCKSTEP_TRY(replayer.run_to(range.last));
-        return events.status;
+      return export_replay(range, range.after, sink, [&](Replayer& replayer, TableSink& rows) {
+        return add_replayed_events(range, replayer, type, actors->actor, each, rows);
       });
     }
   }

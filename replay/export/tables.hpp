@@ -92,10 +92,21 @@ struct HistoryRange {
   std::function<void(std::uint64_t seq)> on_progress = {};
 };
 
-/// Exports the table `requests`. A request whose outcome took longer may follow later requests.
-[[nodiscard]] Result<Verification> export_requests(const HistoryRange& range, TableSink& sink);
+/// Returns the table `requests`, or `events`, of a history. `directory` must outlive the result.
+[[nodiscard]] ExportedTable requests_table(const DataDirectory& directory);
+[[nodiscard]] ExportedTable events_table(const DataDirectory& directory);
 
-/// Exports the table `events`: all that were published to `stream`, which is TYPE.STREAM or TYPE/KEY.STREAM.
+// The next functions add rows to a sink that has begun with one of those tables. They leave the column `told` null.
+
+/// A request whose outcome took longer may follow later requests. Sets `listed_seq` to the sequence number up to which
+/// all requests have a row. After a hash mismatch, the later requests have none.
+[[nodiscard]] Result<Verification> export_requests(const HistoryRange& range, TableSink& sink,
+                                                   std::uint64_t& listed_seq);
+/// Lists the requests from `first_seq` to `last_seq` without a replay. Their outcomes are `unknown`.
+[[nodiscard]] Result<void> export_unknown_requests(const DataDirectory& directory, std::uint64_t first_seq,
+                                                   std::uint64_t last_seq, TableSink& sink);
+/// Lists all events that were published to `stream`, which is TYPE.STREAM or TYPE/KEY.STREAM. Omits those after a hash
+/// mismatch.
 [[nodiscard]] Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink);
 
 }  // namespace lockstep

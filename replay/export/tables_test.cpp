@@ -121,7 +121,8 @@ struct ExportedMarket {
     REQUIRE(write_data_directory(disk, "data", program, journal));
   }
   Result<void> export_to(TableSink& sink) {
-    const auto source = must(open_state({disk, &program}, "data", ""));
+    const auto directory = must(DataDirectory::open(disk, "data"));
+    const auto source = must(open_state({disk, &program}, directory, directory.last()));
     LOCKSTEP_TRY(export_state(*source, sink));
     return sink.finish();
   }

@@ -37,6 +37,7 @@
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
+#include "replay/core/history_file.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/core/periodic_thread.hpp"
@@ -409,6 +410,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   if (const std::uint64_t bytes = process_read_bytes(); bytes > earlier_bytes)
     log(LogLevel::info, "node", "the start has read {} KiB", (bytes - earlier_bytes) >> 10U);
   node_->start();
+  record_own_executable(config_.data, application_.digest(), config_.releases);
   keep_addresses();
   crash_restart_.forget_crashes();
   LOCKSTEP_TRY(crash_restart_.enable(config_));

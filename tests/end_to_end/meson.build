@@ -91,6 +91,7 @@ end_to_end = {
   'storage/durability': [kv, lockstep, poison],
   'storage/full_disk': [poison, kv, lockstep],
   'storage/hash_secret': [kv, lockstep],
+  'storage/history_cases': [chronicle, lockstep],
   'storage/kv_crash': [kv],
   'storage/power_cut': [kv],
   'storage/releases': [ledgers, lockstep],
@@ -154,6 +155,10 @@ test('conditions', python, args: [pytest, files('cluster/conditions_test.py'), '
 foreach name, row : {'fault_matrix': ['quick', 'end_to_end'], 'fault_matrix_rest': ['not quick', 'end_to_end_rest']}
   test(name, python, args: [pytest, files('cluster/fault_matrix_test.py'), '-m', row[0]], env: pytest_env, depends: fault_matrix,
     suite: row[1], timeout: 900, priority: 10)
+endforeach
+foreach name, row : {'any_copy': ['quick', 'end_to_end'], 'any_copy_rest': ['not quick', 'end_to_end_rest']}
+  test(name, python, args: [pytest, files('storage/any_copy_test.py'), '-m', row[0]], env: pytest_env,
+    depends: [chronicle, lockstep], suite: row[1], timeout: 1800, priority: 10)
 endforeach
 foreach role : ['standalone', 'leader', 'follower', 'learner']
   test('conditions_' + role, python, args: [pytest, files('cluster/conditions_test.py'), '-k', '@0@-idle or @0@-loaded'.format(role)],

@@ -179,6 +179,7 @@ def test_a_search_starts_from_a_snapshot_and_history_is_checked():
     assert (violation["actor"], violation["idle"], violation["at_start"]) == ("broker.Trader/987654321", False, False)
     assert violation["invocation"].startswith(f"{violation['batch']}."), violation
     run(broker, "verify", "--invariants", "--data", "data", "--to", str(amended - 1))
+    os.remove("data/history.json")  # It leads to the broker's executable.
     fails(2, ["invariants"], kv, "verify", "--invariants", "--data", "data")
 
 

@@ -327,12 +327,13 @@ class Cluster:
             verified = capture(self.tool, "verify", "--files", data, "--json")
             assert json.loads(verified.stdout or "{}").get("valid"), verified
             if replay:
-                run(
-                    self.program,
-                    "verify",
-                    "--replay",
-                    "--data",
-                    data,
-                    "--executors",
-                    str(min(executors, max_executors)),
-                )
+                self.verify_by_replay(data, min(executors, max_executors))
+
+    def verify_by_replay(self, data, executors):
+        """Only a break may keep the replay from reproducing a part, and then it must reproduce the rest."""
+        command = self.program, "verify", "--replay", "--data", data, "--executors", str(executors)
+        done = capture(*command, "--json")
+        left_out = json.loads(done.stdout or "{}").get("left_out", [])
+        if done.returncode == 5 and left_out and all("confirmed in a break" in each["reason"] for each in left_out):
+            done = capture(*command, "--from", str(left_out[-1]["last_seq"] + 1))
+        assert done.returncode == 0, done

@@ -26,6 +26,7 @@ canvas, cards, echo, market, poison, shop, vault = (
 )
 cards_fixed = f"{cards}-2"
 patients = [f"{build}/tests/programs/patient/patient-{release}" for release in (1, 2)]
+chronicle = f"{build}/tests/programs/chronicle/chronicle"
 hosted_road = f"{build}/tests/programs/cards/hosted_road"
 bank_client = f"{build}/tests/programs/bank_clients/bank_client"
 call_client = f"{build}/tests/programs/bank_clients/call_client"

@@ -7,6 +7,7 @@ import glob
 import json
 import os
 import re
+import shutil
 import signal
 import struct
 import tempfile
@@ -118,6 +119,12 @@ def set_clock(work, offset):
 
 def run_json(*command, status=0):
     return json.loads(run(*command, "--json", status=status))
+
+
+def without_executables(data):
+    """Returns a copy of a data directory that does not name the executables that wrote it."""
+    copy = tempfile.mkdtemp(dir=".") + "/data"
+    return shutil.copytree(data, copy, ignore=shutil.ignore_patterns("history.json"))
 
 
 def fails(status, phrases, *command):

@@ -9,6 +9,7 @@ endif
 subdir('bank_clients')
 subdir('canvas')
 subdir('cards')
+subdir('chronicle')
 subdir('echo')
 subdir('hosted')
 subdir('inspected')

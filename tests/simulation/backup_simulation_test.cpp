@@ -5,6 +5,8 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <fstream>
+#include <iterator>
 
 #include "backup/restore.hpp"
 #include "bank.hpp"
@@ -153,6 +155,7 @@ class BackedUpCluster {
     stats_.gaps += static_cast<std::uint64_t>(std::ranges::count(stored.holes(), Kind::gap, &Backup::Hole::kind));
     stats_.stopped += last_error_ ? 1U : 0U;
     if (last_error_) return;
+    check_executable(stored);
     MemoryDisk disk = members.at(*members.leader()).disk().copy();
     const auto original = hashes_after(disk, "/node", end->batch, end->batch);
     if (!original || *original != *end)
@@ -206,8 +209,22 @@ class BackedUpCluster {
     if (!is_true) violate(invariant::backup_names_cause, text);
   }
 
+  void check_executable(Backup& stored) {
+    const std::string path = scratch_ + "/executable";
+    std::filesystem::remove(path);
+    const auto found = std::ranges::find_if(stored.attachments(), is_intact_executable);
+    if (!stored.copy_out(BackupObject(*found), path).value_or(false))
+      return violate(invariant::backup_restores, "its executable cannot be read");
+
+    std::ifstream file(path);
+    if (std::string(std::istreambuf_iterator<char>(file), {}) != SimulatedBackup::executable())
+      violate(invariant::backup_restores, "its executable differs from that of the members");
+  }
+  static bool is_intact_executable(const BackupObject& each) { return each.is_intact(Kind::executable); }
+
   /// An object may go if it has expired by the true time, or if other logs have its batches.
   void check_removal(const BackupObject& removed) {
+    if (removed.kind == Kind::executable) return violate(invariant::backup_keeps, "the running executable was removed");
     const auto logs = listing().logs_after(removed.first_batch - 1);
     if (removed.kind == Kind::gap ||
         (removed.kind == Kind::log && !logs.empty() && logs.back().last.batch >= removed.last.batch))
@@ -220,7 +237,8 @@ class BackedUpCluster {
       violate(invariant::backup_keeps, fmt::format("{} was removed after {} ns", removed.name(), age_ns));
   }
 
-  /// Returns true if the backup can restore the cluster's last batch, and lacks no log that the leader still has.
+  /// Returns true if the backup can restore the cluster's last batch, has the executable, and lacks no log that the
+  /// leader still has.
   bool is_complete() {
     if (!members.all_caught_up()) return false;
     const Backup stored = listing();
@@ -232,7 +250,8 @@ class BackedUpCluster {
     };
     const std::vector<Backup::Range> ranges = stored.ranges();
     return offer && !ranges.empty() && ranges.back().last.batch == members.status(leader)->last_index &&
-           std::ranges::none_of(stored.holes(), can_be_filled);
+           std::ranges::none_of(stored.holes(), can_be_filled) &&
+           std::ranges::any_of(stored.attachments(), is_intact_executable);
   }
 
   /// Replays a range from its start, and compares each of its snapshots and recorded hashes.

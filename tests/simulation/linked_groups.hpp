@@ -645,8 +645,8 @@ class LinkedGroups {
     Histories histories;
     const bool is_upgraded = next_release != nullptr && newest_genesis(disk, "/node").value().release != 1;
     const Application& current = is_upgraded ? *next_release : application();
-    const auto directory =
-        must(is_upgraded ? DataDirectory::open(disk, "/node", current) : DataDirectory::open(disk, "/node"));
+    const auto whole = must(DataDirectory::open(disk, "/node"));
+    const auto directory = must(whole.only(whole.release()));
     // Only the newest snapshot is sure to follow such a range.
     const std::uint64_t first = has_unreplayable_range[0] || has_unreplayable_range[1] ? directory.last().batch : 0;
     const auto replayer =

@@ -201,6 +201,15 @@ Result<void> SimulatedBackup::transfer(Link link, std::size_t bytes, std::int64_
   return {};
 }
 
+const std::string& SimulatedBackup::executable() {
+  static const std::string bytes = [] {
+    std::string text;
+    for (int number = 0; text.size() < 10'000; ++number) text += std::to_string(number);
+    return text;
+  }();
+  return bytes;
+}
+
 Result<std::string> SimulatedBackup::get(std::size_t member, const std::string& path, int timeout_ms) {
   const std::int64_t timeout_ns = std::int64_t{timeout_ms} * 1'000'000;
   LOCKSTEP_TRY(transfer(conditions_.member_links[member], 0, timeout_ns));
@@ -215,7 +224,14 @@ Result<std::string> SimulatedBackup::get(std::size_t member, const std::string& 
   std::getline(target, endpoint, '?');
   std::map<std::string, std::string> parameters;
   for (std::string name; std::getline(target, name, '=');) std::getline(target, parameters[name], '&');
-  const Result<std::string> reply = source->answer(endpoint, std::move(parameters));
+  Result<std::string> reply = endpoint == "/backup/executable"
+                                  ? executable().substr(std::stoull(parameters["offset"]), 4096)
+                                  : source->answer(endpoint, std::move(parameters));
+  if (reply && endpoint == "/backup") {
+    BackupOffer offer = BackupOffer::decode(*reply).value();
+    offer.executables = {{.release = 1, .build = "aa", .bytes = executable().size(), .last_batch = UINT64_MAX}};
+    reply = offer.encode();
+  }
   LOCKSTEP_TRY(transfer(conditions_.member_links[member], reply.value_or("").size(), timeout_ns));
   return reply ? reply : fail(ErrorCode::incomplete, reply.error().message);
 }

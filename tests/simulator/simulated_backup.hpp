@@ -42,6 +42,9 @@ class SimulatedBackup {
     std::int64_t stored_ns = 0;
   };
 
+  /// Returns the bytes that all members offer as their executable, because a simulated node has no file of its own.
+  [[nodiscard]] static const std::string& executable();
+
   /// `scratch` is an existing directory.
   SimulatedBackup(SimulatedMembers& members, std::uint64_t seed, std::size_t agents, const BackupPolicy& policy,
                   std::string scratch);

@@ -17,6 +17,7 @@
 #include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
+#include "history/events.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
@@ -26,10 +27,11 @@
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_options.hpp"
+#include "tools/cli/replay_output.hpp"
 
 namespace lockstep {
 namespace {
@@ -66,8 +68,8 @@ Result<ExitCode> run_backup(BackupRunOptions options) {
 /// `info` and `verify`, for a backup.
 class BackupCheck {
  public:
-  BackupCheck(std::string location, std::string releases, bool json)
-      : location_(std::move(location)), releases_(std::move(releases)), json_(json) {}
+  BackupCheck(std::string location, HistoryFlags flags, bool json)
+      : location_(std::move(location)), flags_(std::move(flags)), json_(json) {}
 
   Result<ExitCode> status() {
     const auto store = BackupStore::at(location_);
@@ -75,7 +77,7 @@ class BackupCheck {
     return finish("lockstep.backup.status/1", describe(backup));
   }
 
-  Result<ExitCode> verify(const Application* application, BackupChecks checks) {
+  Result<ExitCode> verify(bool can_replay, BackupChecks checks) {
     const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
     const auto store = BackupStore::at(location_);
     std::optional<Progress> progress;
@@ -83,7 +85,7 @@ class BackupCheck {
       if (progress) progress->update(bytes);
     }));
     progress.emplace("checking", "bytes", total_bytes(backup));
-    LOCKSTEP_TRY(backup.check(backup.objects()));
+    LOCKSTEP_TRY(backup.check(all_objects(backup)));
     progress.reset();
     const ExitCode listed = describe(backup);
     if (checks == BackupChecks::files) {
@@ -92,9 +94,10 @@ class BackupCheck {
                                               : "NOT VERIFIED");
       return finish("lockstep.backup.status/1", listed);
     }
-    if (application == nullptr) {
+    if (!can_replay) {
       note("incomplete",
-           "the objects were read, but a replay needs actor code; run this command with your application's executable");
+           "the objects were read, but a replay needs actor code; run this command with your application's executable, "
+           "or add --replay");
     } else {
       for (const Backup::Range& range : backup.ranges()) LOCKSTEP_TRY(replay_range(backup, range, scratch.path()));
     }
@@ -103,10 +106,7 @@ class BackupCheck {
                       : code == ExitCode::different ? "diverged"
                       : code == ExitCode::corrupt   ? "corrupt"
                                                     : "incomplete";
-    const char* const success = out_.contains("breaks")
-                                    ? "ok: outside its breaks, the backup reproduces the recorded hashes"
-                                    : "ok: the backup reproduces the recorded hashes";
-    say("{}", code == ExitCode::success     ? success
+    say("{}", code == ExitCode::success     ? "ok: the backup reproduces the recorded hashes"
               : code == ExitCode::different ? "DIVERGED"
               : code == ExitCode::corrupt   ? "CORRUPT"
                                             : "NOT VERIFIED");
@@ -114,9 +114,15 @@ class BackupCheck {
   }
 
  private:
+  static std::vector<BackupObject> all_objects(const Backup& backup) {
+    std::vector<BackupObject> all = backup.objects();
+    all.append_range(backup.attachments());
+    return all;
+  }
+
   static std::uint64_t total_bytes(const Backup& backup) {
     std::uint64_t bytes = 0;
-    for (const BackupObject& each : backup.objects()) bytes += each.bytes;
+    for (const BackupObject& each : all_objects(backup)) bytes += each.bytes;
     return bytes;
   }
 
@@ -145,7 +151,7 @@ class BackupCheck {
     const auto list = nlohmann::json::array();
     const double age_s = static_cast<double>(SystemClock{}.real_ns() - backup.end().time_ns) / 1e9;
     out_ = {{"location", location_},
-            {"objects", backup.objects().size()},
+            {"objects", all_objects(backup).size()},
             {"bytes", total_bytes(backup)},
             {"end", backup.end()},
             {"age_seconds", age_s},
@@ -156,7 +162,7 @@ class BackupCheck {
             {"damaged", list}};
     for (const BackupObject& each : backup.objects())
       if (each.is_intact(BackupObject::Kind::snapshot)) out_["snapshots"].push_back(each.last);
-    say("backup     {}   {}, including {}   {} bytes", location_, pluralize(backup.objects().size(), "object"),
+    say("backup     {}   {}, including {}   {} bytes", location_, pluralize(all_objects(backup).size(), "object"),
         pluralize(out_["snapshots"].size(), "snapshot"), with_separators(total_bytes(backup)));
     say("end        seq {}, {:.1f} s ago", backup.end().seq, age_s);
     if (age_s < -60) say("note       the end is in the future; check the clocks of this host and of the members");
@@ -169,7 +175,10 @@ class BackupCheck {
       out_[hole.is_missing() ? "missing" : "gaps"].push_back({{"after", hole.after}, {"last_batch", hole.last_batch}});
       say("{:11}{}", hole.is_missing() ? "MISSING" : "gap", hole.text());
     }
-    for (const BackupObject& each : backup.objects()) {
+    out_["events"] = list_events(backup);
+    for (const HistoryEvent& event : list_events(backup))
+      if (event.kind != HistoryEvent::Kind::gap) say("{}", event.line());
+    for (const BackupObject& each : all_objects(backup)) {
       if (each.damage.empty()) continue;
       out_["damaged"].push_back({{"object", each.name()}, {"reason", each.damage}});
       say("DAMAGED    {}: {}", each.name(), each.damage);
@@ -204,22 +213,14 @@ class BackupCheck {
       std::filesystem::remove_all(data);
       LOCKSTEP_TRY(backup.extract({.to = {.batch = last.batch}, .exactly_from = first.batch}, data));
       if (previous.contains("root")) LOCKSTEP_TRY(compare_snapshot(previous, data + "/" + snapshot_name(first.batch)));
-      PosixDisk disk;
-      if (const HistoryBreak found = LOCKSTEP_TRY(find_break(disk, data, first.batch + 1)); found.exists()) {
-        LOCKSTEP_TRY(replay_up_to_break(found, first, scratch));
-        if (i + 1 == starts.size())
-          note("incomplete", "no snapshot follows the break yet; `lockstep backup` stores one");
-        previous = nullptr;
-        continue;
-      }
       previous = LOCKSTEP_TRY(run_replay(scratch));
+      add_breaks(previous);
       const std::string verdict = previous.value("verdict", "failed");
       const std::string part = first.batch == last.batch ? fmt::format("the snapshot at seq {}", first.seq)
                                                          : fmt::format("seq {} to {}", first.seq + 1, last.seq);
       // The batches since the last checkpoint have no hashes yet.
       const bool ends_before_checkpoint = i + 1 == starts.size() && first.batch != 0 &&
-                                          previous.value("not_recorded", 1) == 0 &&
-                                          previous.value("not_run", nlohmann::json::array()).empty();
+                                          previous.value("not_recorded", 1) == 0 && !previous.contains("left_out");
       if (verdict == "equal" || (verdict == "incomplete" && ends_before_checkpoint)) {
         out_["replayed"].push_back({{"first", first}, {"last", last}, {"compared", previous["compared"]}});
         say("replayed   {}: {} equal", part, pluralize(previous.value("compared", std::uint64_t{0}), "checkpoint"));
@@ -230,31 +231,26 @@ class BackupCheck {
               equal);
       } else {
         note(verdict, part + ": " + previous.value("error", previous.value("reason", "the replay failed")));
+        for (const nlohmann::json& each : previous.value("differences", nlohmann::json::array()))
+          say("           {}", recorded_difference_text(each));
         previous = nullptr;
       }
     }
     return {};
   }
 
-  /// Nothing can be compared from a break to the next snapshot.
-  Result<void> replay_up_to_break(const HistoryBreak& found, const Position& first, const std::string& scratch) {
-    if (found.equal_seq > first.seq) {
-      const nlohmann::json before = LOCKSTEP_TRY(run_replay(scratch, {"--to", std::to_string(found.equal_seq)}));
-      const std::string part = fmt::format("seq {} to {}", first.seq + 1, found.equal_seq);
-      if (const std::string verdict = before.value("verdict", "failed"); verdict != "equal")
-        note(verdict, part + ": " + before.value("error", before.value("reason", "the replay failed")));
-      else
-        say("replayed   {}: {} equal", part, pluralize(before.value("compared", std::uint64_t{0}), "checkpoint"));
+  void add_breaks(const nlohmann::json& replayed) {
+    for (const nlohmann::json& known : replayed.value("breaks", nlohmann::json::array())) {
+      const auto is_same = [&](const nlohmann::json& each) { return each["last_batch"] == known["last_batch"]; };
+      if (std::ranges::none_of(out_["breaks"], is_same)) out_["breaks"].push_back(known);
     }
-    out_["breaks"].push_back(found);
-    say("break      {}; the comparison continues at the next snapshot", found.text());
-    return {};
   }
 
-  Result<nlohmann::json> run_replay(const std::string& scratch, std::vector<std::string> arguments = {}) const {
+  Result<nlohmann::json> run_replay(const std::string& scratch) const {
     const std::string output = scratch + "/result.json";
-    arguments.insert(arguments.begin(), {"verify", "--replay", "--json", "--data", scratch + "/data"});
-    if (!releases_.empty()) arguments.insert(arguments.end(), {"--releases", releases_});
+    std::vector<std::string> arguments{"verify", "--replay", "--json", "--data", scratch + "/data"};
+    if (!flags_.releases.empty()) arguments.push_back("--releases=" + flags_.releases);
+    if (!flags_.trust.empty()) arguments.push_back("--trust=" + flags_.trust);
     const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
     LOCKSTEP_TRY(own.run(std::move(arguments), output));
     const auto result = parse_json_file(output);
@@ -266,13 +262,13 @@ class BackupCheck {
     const SnapshotHeader header = LOCKSTEP_TRY(read_snapshot_summary(disk, path)).header;
     if (replayed["root"] != header.root.hex() || replayed["effects"] != header.effects.hex() ||
         replayed["chain"] != header.chain.hex())
-      note("diverged",
+      note(replayed.contains("breaks") ? "incomplete" : "diverged",
            fmt::format("the snapshot at seq {} differs from the replay of the earlier batches", header.seq));
     return {};
   }
 
   const std::string location_;
-  const std::string releases_;
+  const HistoryFlags flags_;
   const bool json_;
   nlohmann::json out_;
   ExitCode replayed_ = ExitCode::success;
@@ -285,9 +281,10 @@ struct RestoreCommand {
   std::string data = {};
   std::string before = {};
   std::vector<std::string> without = {};
-  ReleaseOptions releases = {};
+  HistoryFlags flags = {};
   bool is_confirmed = false;
   bool json = false;
+  std::unique_ptr<History> history = {};
 
   static constexpr const char* schema = "lockstep.restore/1";
 
@@ -297,11 +294,12 @@ struct RestoreCommand {
     return seqs;
   }
 
-  Result<void> fetch() {
+  Result<void> open_source() {
     const auto before_seq = parse_decimal<std::uint64_t>(before);
     const std::string last = before_seq > 1U ? std::to_string(*before_seq - 1) : before;
-    return fetch_with_progress(source,
-                               {without.empty() ? last : std::to_string(std::ranges::min(without_seqs())), last});
+    const BackupPart part{without.empty() ? last : std::to_string(std::ranges::min(without_seqs())), last};
+    history = LOCKSTEP_TRY(flags.open(source, part, application));
+    return {};
   }
 
   /// Creates the target, and locks it for as long as the result exists.
@@ -334,48 +332,53 @@ struct RestoreCommand {
     std::error_code ignored;
     const bool has_journal = BackupStore::is_remote(source) || std::filesystem::is_directory(source, ignored);
     if (!has_journal || !journal.empty()) return restore_file();
-    if (application == nullptr)
-      return fail(ErrorCode::usage, fmt::format("{} is not a snapshot file (*.snp), so 'restore' needs actor code; run "
-                                                "it with your application's executable",
-                                                source));
+    if (flags.part != 0) return restore_history();
 
-    if (releases.part != 0) {
-      LOCKSTEP_TRY(fetch());
-      return restore_own_release(releases.states);
-    }
     PosixDisk disk;
     const NewDirectoryGuard guard(disk, data);
     const OwnedFile lock = LOCKSTEP_TRY(claim_target(disk));
-    auto code = restore_all_releases();
+    auto code = restore_history();
     if (code != ExitCode::success) clear_data_directory(disk, data);
     return code;
   }
 
-  Result<ExitCode> restore_all_releases() {
-    LOCKSTEP_TRY(fetch());
-    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-      const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(directory, before, without_seqs()));
-      return ReleaseReplay::Batches{plan.first_changed, plan.end.batch};
-    };
-    if (const auto done = replay_releases(*application, releases, {source, batches, json ? schema : nullptr}))
-      return *done;
-    const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-restore"));
-    return restore_own_release(scratch.path());
+  Result<ExitCode> restore_history() {
+    LOCKSTEP_TRY(open_source());
+    const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(history->directory(), before, without_seqs()));
+    const std::uint64_t first_seq = plan.without.empty() ? plan.end.seq : plan.without.front();
+    const HistorySpan span{std::min(plan.first_changed, plan.end.batch), plan.end.batch, first_seq, plan.end.seq};
+    if (!history->needs_runner()) return restore_own_release(plan, LOCKSTEP_TRY(history->breaks_in(span)));
+
+    const RangeCommand command{.span = span,
+                               .json_schema = json ? schema : nullptr,
+                               .needs_every_release = true,
+                               .proof = is_confirmed ? StateProof::waived : StateProof::required};
+    return conclude_with_json(command.json_schema, replay_releases(*history, command));
   }
 
-  Result<ExitCode> restore_own_release(const std::string& scratch) const {
+  /// Returns what the client of `request` was told, if its replay does not show that.
+  static std::optional<std::string> told_instead(const std::vector<KnownBreak>& breaks, const LoggedRequest& request) {
+    const auto covers = [&](const KnownBreak& each) { return each.range.covers(request.batch); };
+    const auto known = std::ranges::find_if(breaks, covers);
+    if (known == breaks.end()) return std::nullopt;
+
+    const auto told = known->told.find(request.header.seq);
+    return told != known->told.end() ? told->second : "(unknown, because it is in a break)";
+  }
+
+  Result<ExitCode> restore_own_release(const RestorePlan& plan, const std::vector<KnownBreak>& breaks) const {
     install_crash_handler();
-    PosixDisk disk;
-    const auto whole = LOCKSTEP_TRY(DataDirectory::open(disk, source));
-    const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(whole, before, without_seqs()));
-    const auto directory = LOCKSTEP_TRY(releases.open(disk, source));
-    LOCKSTEP_TRY(disk.make_directory(scratch + "/changed"));
+    const auto directory = LOCKSTEP_TRY(history->own_part());
+    const std::string scratch = LOCKSTEP_TRY(history->scratch());
+    LOCKSTEP_TRY(directory.disk().make_directory(scratch + "/changed"));
     std::optional<JsonStream> stream;
     if (json) stream.emplace(stdout, "differences");
     Progress progress("replaying", "messages", plan.end.seq);
     const auto on_difference = [&](const LoggedRequest& request, const RequestOutcome& now) {
       progress.finish();
-      json ? stream->add(difference_json(directory, request, now)) : print_difference(directory, request, now);
+      const std::optional<std::string> told = told_instead(breaks, request);
+      json ? stream->add(difference_json(directory, request, told, now))
+           : print_difference(directory, request, told, now);
     };
     nlohmann::json summary = nlohmann::json::object();
     const auto confirm_break = [&](const DoubtedRequests& doubted) {
@@ -385,19 +388,21 @@ struct RestoreCommand {
       std::fflush(stdout);
       return is_confirmed;
     };
-    const auto restored = restore_release(
+    auto restored = restore_release(
         directory, *application, plan,
         {data, scratch + "/changed", on_difference, [&](std::uint64_t seq) { progress.update(seq); }, confirm_break});
     progress.finish();
+    if (restored) restored->verification.breaks = breaks;
     summary.update(summary_json(plan, restored));
     if (json) stream->finish(summary);
     if (!restored) return std::unexpected(restored.error());
-    if (!json && restored->cluster_id) print_summary(plan, *restored, whole.last());
+    if (!json && restored->cluster_id) print_summary(plan, *restored, history->directory().last());
+    note_breaks(*history, breaks);
     return ExitCode::success;
   }
 
   static nlohmann::json difference_json(const DataDirectory& directory, const LoggedRequest& request,
-                                        const RequestOutcome& now) {
+                                        const std::optional<std::string>& told, const RequestOutcome& now) {
     const auto outcome_json = [&](const RequestOutcome& outcome) {
       nlohmann::json out{{"outcome", outcome.kind}};
       if (const DecodedMessage reply = outcome.decode(directory); !reply.type.empty()) out["reply"] = reply;
@@ -411,16 +416,17 @@ struct RestoreCommand {
             {"principal", request.principal},
             {"actor", directory.name_of(request.actor)},
             {"message", decode_message(directory, header.message_type, request.payload)},
-            {"told", outcome_json(request.outcome)},
+            {"told", told ? nlohmann::json{{"outcome", "in_break"}, {"text", *told}} : outcome_json(request.outcome)},
             {"now", outcome_json(now)}};
   }
 
   static void print_difference(const DataDirectory& directory, const LoggedRequest& request,
-                               const RequestOutcome& now) {
+                               const std::optional<std::string>& told, const RequestOutcome& now) {
     const RecordHeader& header = request.header;
     fmt::print("seq {} {} {}, session {}, request {}\n  told  {}\n  now   {}\n", header.seq,
                directory.name_of(request.actor), decode_message(directory, header.message_type, request.payload).text(),
-               header.requester.bits(), header.request, request.outcome.text(directory), now.text(directory));
+               header.requester.bits(), header.request, told.value_or(request.outcome.text(directory)),
+               now.text(directory));
   }
 
   [[nodiscard]] nlohmann::json summary_json(const RestorePlan& plan, const Result<Restored>& restored) const {
@@ -435,20 +441,22 @@ struct RestoreCommand {
     fmt::print("created {} with the state at {}{}\n", data, plan.end.text(),
                without.empty() ? "" : ", without seq " + join(plan.without, ", "));
     if (restored.last_break.exists()) fmt::print("the history has a break: {}\n", restored.last_break.text());
-    if (restored.verification.verdict == Verification::Verdict::diverged)
-      fmt::print("keep {}, which has the journal and the hashes from before the break\n",
-                 with_backup_locations(source));
+    if (restored.verification.verdict == Verification::Verdict::diverged || restored.last_break.covers(plan.end.batch))
+      fmt::print("keep {}, which has the journal and the hashes from before the break\n", source);
     else if (const std::uint64_t batch = restored.verification.equal_up_to_batch; batch != 0)
       fmt::print("the original history replays to the recorded hashes up to batch {}{}\n", batch,
                  batch < plan.end.batch ? "; the later batches have no hash to compare with" : "");
     else
       fmt::print("note: no hash was recorded before this position, so the replay is not verified\n");
     if (!before.empty() && plan.end.seq >= last.seq)
-      fmt::print("note: {} ends before {}, so nothing was dropped\n", with_backup_locations(source), before);
+      fmt::print("note: {} ends before {}, so nothing was dropped\n", source, before);
     else if (!before.empty())
       fmt::print("to list the requests that were dropped: {}\n",
-                 next_command(fmt::format("state export --requests --from {}", plan.end.seq + 1), source));
-    fmt::print("new cluster ID: {}\nnext: {}\n", restored.cluster_id->hex(), next_command("serve", data));
+                 history->command(fmt::format("state export --requests --from {}", plan.end.seq + 1)));
+    fmt::print("new cluster ID: {}\n", restored.cluster_id->hex());
+    if (!history->runs_carried_executable()) return fmt::print("next: {}\n", next_command("serve", data));
+    fmt::print("a restore installs no executable; install that of release {}, and start it with `serve --data {}`\n",
+               application->release(), shell_word(data));
   }
 };
 
@@ -461,12 +469,12 @@ void add_backup_token_options(cli::Command command) {
 }
 
 Result<ExitCode> print_backup_info(const std::string& location, bool json) {
-  return BackupCheck(location, "", json).status();
+  return BackupCheck(location, {}, json).status();
 }
 
-Result<ExitCode> verify_backup(const Application* application, const std::string& location, BackupChecks checks,
-                               const std::string& releases, bool json) {
-  return BackupCheck(location, releases, json).verify(application, checks);
+Result<ExitCode> verify_backup(bool can_replay, const std::string& location, BackupChecks checks,
+                               const HistoryFlags& flags, bool json) {
+  return BackupCheck(location, flags, json).verify(can_replay, checks);
 }
 
 void add_backup(cli::Command parent) {
@@ -499,7 +507,7 @@ void add_restore(cli::Command parent, const Application* application) {
       });
   command.flag("--confirm", &own->is_confirmed,
                "Continue if the replay differs from the results that clients were told");
-  add_release_options(command, own->releases);
+  own->flags.add_to(command);
   command.json_flag(&own->json);
 }
 

@@ -93,13 +93,13 @@ void add_commands(cli::Command root, const Application* application, const Progr
   add_doctor(operate);
 
   const cli::Command debug = root.section("Inspect and debug");
-  add_info(debug);
+  add_info(debug, application);
   add_verify(debug, application);
   add_ui(debug, application);
   add_journal(debug, application);
   add_state(debug, application);
+  add_replay(debug, application);
   if (application == nullptr) return;
-  add_replay(debug, *application);
   add_paused_replay(root.hidden(), *application);
   for (const ProgramCommand& own : program.commands)
     root.section("Commands of this application").add(own.name, own.description);
@@ -113,7 +113,7 @@ std::string command_name(const std::vector<std::string>& arguments) {
 }
 
 bool needs_actor_code(std::string_view command) {
-  constexpr std::string_view commands[] = {"dev",  "dev explore", "dev lint",  "serve", "replay",
+  constexpr std::string_view commands[] = {"dev",  "dev explore", "dev lint",  "serve",
                                            "send", "query",       "subscribe", "bench"};
   return std::ranges::count(commands, command) != 0;
 }
@@ -128,7 +128,7 @@ bool keeps_umask(std::string_view command) {
 /// Returns the arguments without the program's name, and with current names. Tells the user of each old one.
 std::vector<std::string> current_arguments(int argc, char** argv) {
   Renamed line = replace_old_names({argv + std::min(argc, 1), argv + argc});
-  const bool is_child = std::ranges::count(line.arguments, "--part") != 0;  // See add_release_options().
+  const bool is_child = std::ranges::count(line.arguments, "--part") != 0;  // See HistoryFlags.
   if (is_child) return std::move(line.arguments);
 
   for (const std::string& note : line.notes) std::fputs(fmt::format("note: {}\n", note).c_str(), stderr);

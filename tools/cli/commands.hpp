@@ -15,6 +15,8 @@
 
 namespace lockstep {
 
+struct HistoryFlags;
+
 /// Runs the command that the arguments name, and returns its exit code.
 [[nodiscard]] int run_command_line(const Application* application, const Program& program, int argc, char** argv);
 
@@ -54,20 +56,21 @@ void add_clock(cli::Command recover);
 void add_journal_repair(cli::Command recover);
 void add_force_reconfigure(cli::Command recover);
 
-void add_info(cli::Command parent);
+void add_info(cli::Command parent, const Application* application);
 void add_verify(cli::Command parent, const Application* application);
 void add_ui(cli::Command parent, const Application* application);
 void add_journal(cli::Command parent, const Application* application);
 void add_state(cli::Command parent, const Application* application);
-void add_replay(cli::Command parent, const Application& application);
+void add_replay(cli::Command parent, const Application* application);
 
 // `info`, `verify` and `restore` each accept several kinds of path. These functions do the work for one kind.
 
 [[nodiscard]] Result<ExitCode> print_backup_info(const std::string& location, bool json);
 
 enum class BackupChecks : bool { files, files_and_replay };
-[[nodiscard]] Result<ExitCode> verify_backup(const Application* application, const std::string& location,
-                                             BackupChecks checks, const std::string& releases, bool json);
+/// `can_replay` is false if there is no actor code.
+[[nodiscard]] Result<ExitCode> verify_backup(bool can_replay, const std::string& location, BackupChecks checks,
+                                             const HistoryFlags& flags, bool json);
 
 /// Whether verify_files() prints its report if it finds nothing.
 enum class CleanReport : bool { print, omit };

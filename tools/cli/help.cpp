@@ -48,6 +48,7 @@ constexpr std::pair<std::string_view, std::string_view> value_names[] = {
     {"--rate-limit", "N"},
     {"--ready-file", "FILE"},
     {"--releases", "DIR"},
+    {"--trust", "DIGESTS"},
     {"--resp", "ADDRESS"},
     {"--seconds", "SECONDS"},
     {"--skip", "NAME"},

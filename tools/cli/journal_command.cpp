@@ -12,6 +12,8 @@
 #include "backup/backup.hpp"
 #include "backup/fetch.hpp"
 #include "base/text.hpp"
+#include "history/cut.hpp"
+#include "history/events.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
@@ -32,6 +34,7 @@
 #include "runtime/perimeter/keyed_requests.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/console/command_process.hpp"
@@ -408,30 +411,36 @@ struct JournalCutOptions : RecordSelection {
   std::string data;
   std::string out;
   bool new_snapshot = false;
+  bool carries_executables = false;
+  HistoryFlags flags;
   bool json = false;
 };
 
-Result<SeqRange> range_to_cut(Disk& disk, const JournalCutOptions& options) {
+Result<SeqRange> range_to_cut(const DataDirectory& directory, const JournalCutOptions& options) {
+  Disk& disk = directory.disk();
   std::uint64_t last_seq = 0;
   if (options.range.contains('-') || options.range.contains("end")) {
     const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
     last_seq = info.last.seq;
   }
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
-  if (options.range.starts_with("start..")) {  // In a pruned journal, "start" is just after the oldest snapshot.
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
-    range.first = std::min(directory.first().seq + 1, range.last);
-  }
+  // In a pruned journal, "start" is just after the oldest snapshot.
+  if (options.range.starts_with("start..")) range.first = std::min(directory.first().seq + 1, range.last);
   return limit_to_times(range, options.since, options.until, disk, options.data);
 }
 
-Result<std::uint64_t> write_new_snapshot(Disk& disk, const Application* application, const SliceRequest& request) {
-  if (application == nullptr)
-    return fail(ErrorCode::usage, "--new-snapshot needs actor code; run it with your application's executable");
+/// Returns only if this process can compute the state before the record `seq`.
+Result<void> continue_in_executable_before(History& history, std::uint64_t seq) {
+  const DataDirectory& directory = history.directory();
+  const std::uint64_t batch = LOCKSTEP_TRY(directory.at_seq(seq)).batch;
+  const Position before = directory.after_batch(batch - 1).value_or(directory.first());
+  return continue_in_executable_at(history, before, EarlierCommand::lacks_releases);
+}
+
+Result<std::uint64_t> write_new_snapshot(const History& history, const SliceRequest& request) {
   install_crash_handler();
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, request.from, *application));
   Progress progress("replaying", "messages", request.first_seq);
-  return save_snapshot_before(directory, *application, request.first_seq, request.to,
+  return save_snapshot_before(history.directory(), *history.application(), request.first_seq, request.to,
                               {.on_progress = [&](std::uint64_t seq) { progress.update(seq); }});
 }
 
@@ -449,24 +458,28 @@ void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Sli
 
 Result<Slice> cut(const Application* application, JournalCutOptions options) {
   LOCKSTEP_TRY(options.resolve_bounds());
-  LOCKSTEP_TRY(fetch_with_progress(options.data, BackupPart::of(options.range, options.since, options.until)));
-  PosixDisk disk;
-  const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
+  const BackupPart part = BackupPart::of(options.range, options.since, options.until);
+  const auto history = LOCKSTEP_TRY(options.flags.open(options.data, part, application));
+  options.data = history->directory().path();
+  const SeqRange range = LOCKSTEP_TRY(range_to_cut(history->directory(), options));
+  if (options.new_snapshot) LOCKSTEP_TRY(continue_in_executable_before(*history, range.first));
+
   SliceRequest request{.from = options.data, .to = options.out, .first_seq = range.first, .last_seq = range.last};
   const bool is_to_end = options.range.ends_with("..end") && options.until.empty();
   if (is_to_end) {
     ++request.last_seq;  // Also copy trailing batches that fire timers but hold no records.
     request.from_newest_snapshot = options.range == "-1..end";
   }
-  if (options.new_snapshot) request.write_snapshot = [&] { return write_new_snapshot(disk, application, request); };
-  auto slice = cut_slice(disk, request);
+  if (options.new_snapshot) request.write_snapshot = [&] { return write_new_snapshot(*history, request); };
+  auto slice =
+      cut_history(*history, request, options.carries_executables ? CutExecutables::carry : CutExecutables::omit);
   if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
   if (slice && !is_to_end && slice->last.seq > range.last)
     fmt::print(stderr, "note: the copy has whole batches, up to seq {}; `restore --before {}` stops inside a batch\n",
                slice->last.seq, range.last + 1);
-  if (slice && !is_to_end) suggest_verifiable_range(disk, request, *slice);
+  if (slice && !is_to_end) suggest_verifiable_range(history->directory().disk(), request, *slice);
   return slice;
 }
 
@@ -508,7 +521,10 @@ void add_journal_cut(cli::Command parent, const Application* application) {
   options->add_options(command);
   command.text("-o,--out", &options->out, "Directory to create").required();
   command.flag("--new-snapshot", &options->new_snapshot,
-               "Start the copy with a new snapshot, made by replaying up to RANGE; needs actor code");
+               "Start the copy with a new snapshot, made by replaying up to RANGE");
+  command.flag("--executables", &options->carries_executables,
+               "Add the executables of the copied releases, for a replay on another host");
+  options->flags.add_to(command);
   command.json_flag(&options->json);
 }
 
@@ -660,7 +676,8 @@ void print_snapshot(const InspectedSnapshot& snapshot) {
 /// What `info` or `verify --files` has read.
 struct JournalReport {
   std::optional<JournalInfo> journal = {};
-  std::optional<DataDirectory> directory = {};
+  std::unique_ptr<History> history = {};
+  std::vector<HistoryEvent> events = {};
   std::vector<InspectedSnapshot> snapshots = {};
 
   [[nodiscard]] ExitCode exit_code() const {
@@ -706,7 +723,8 @@ nlohmann::json info_json(const JournalInfo& info) {
 void print_report_as_json(const JournalReport& found, const std::string& data) {
   nlohmann::json out{{"schema", "lockstep.journal.info/1"}, {"data", data}, {"snapshots", nlohmann::json::array()}};
   if (found.journal) out.update(info_json(*found.journal));
-  if (const auto& directory = found.directory) {
+  if (const DataDirectory* const directory = found.history ? &found.history->directory() : nullptr) {
+    out["events"] = found.events;
     out["positions"] = {
         {"first", directory->first()}, {"snapshots", directory->snapshots()}, {"last", directory->last()}};
     for (const Release& release : directory->releases()) {
@@ -751,7 +769,7 @@ Result<ExitCode> print_snapshot_info(const JournalInspectOptions& options) {
   return found.exit_code();
 }
 
-Result<ExitCode> info_command(const JournalInspectOptions& options) {
+Result<ExitCode> info_command(const JournalInspectOptions& options, const Application* application) {
   if (Backup::is_at(options.data)) return print_backup_info(options.data, options.json);
   if (options.data.ends_with(".snp")) return print_snapshot_info(options);
 
@@ -759,22 +777,28 @@ Result<ExitCode> info_command(const JournalInspectOptions& options) {
   JournalReport found;
   if (!options.quick) found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
   // A journal that is too corrupt to replay still has findings to show.
-  auto directory = DataDirectory::open(disk, options.data);
-  if (directory || options.quick) found.directory = LOCKSTEP_TRY(std::move(directory));
-  if (found.journal && found.directory && found.directory->first().batch >= found.journal->first_index) {
-    found.journal->first_index = found.directory->first().batch + 1;
-    found.journal->first_seq = found.directory->first().seq + 1;
+  auto history = HistoryFlags().open(options.data, {}, application);
+  if (history || options.quick) found.history = LOCKSTEP_TRY(std::move(history));
+  const DataDirectory* const directory = found.history ? &found.history->directory() : nullptr;
+  if (found.journal && directory != nullptr && directory->first().batch >= found.journal->first_index) {
+    found.journal->first_index = directory->first().batch + 1;
+    found.journal->first_seq = directory->first().seq + 1;
   }
+
+  const auto events = found.history ? list_events(*found.history) : std::vector<HistoryEvent>();
+  found.events = events.value_or(std::vector<HistoryEvent>());
   found.snapshots = LOCKSTEP_TRY(inspect_snapshots(disk, options.data, SnapshotCheck::header));
   if (options.json) {
     print_report_as_json(found, options.data);
   } else {
     if (found.journal) print_journal_summary(*found.journal, options.data);
-    if (found.directory)
-      fmt::print("replay     from {} to {}\n", found.directory->first().text(), found.directory->last().text());
+    if (directory != nullptr)
+      fmt::print("replay     from {} to {}\n", directory->first().text(), directory->last().text());
+    for (const HistoryEvent& event : found.events) fmt::print("{}\n", event.line());
     print_snapshots_and_findings(found);
   }
-  if (options.quick && found.directory->corruption()) return std::unexpected(*found.directory->corruption());
+  if (options.quick && directory->corruption()) return std::unexpected(*directory->corruption());
+  if (!events) return fail(events.error().code, "cannot list the skips and breaks: " + events.error().message);
   return found.exit_code();
 }
 
@@ -819,12 +843,13 @@ Result<ExitCode> verify_files(const std::string& path, bool json, CleanReport cl
   return found.exit_code();
 }
 
-void add_info(cli::Command parent) {
+void add_info(cli::Command parent, const Application* application) {
   auto options = std::make_shared<JournalInspectOptions>();
   cli::Command info = parent.add("info", "Show what a data directory, a backup or a snapshot holds",
-                                 [options] { return conclude(info_command(*options)); });
+                                 [options, application] { return conclude(info_command(*options, application)); });
   info.text("PATH,--data", &options->data, "Data directory, backup or snapshot file (*.snp)").required();
-  info.flag("--quick", &options->quick, "For a data directory: show only the snapshots and what a replay can reach");
+  info.flag("--quick", &options->quick,
+            "For a data directory: show only the snapshots, the events and what a replay can reach");
   info.json_flag(&options->json);
 }
 

@@ -12,6 +12,7 @@
 #include "replay/core/stored_manifest.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,8 +28,9 @@ struct ManifestOptions {
 
 /// Returns the manifest (actor and message definitions) stored at `path`. If `path` is empty, returns the manifest of
 /// this program.
-Result<Manifest> chosen_manifest(const Application* application, const std::string& path) {
+Result<Manifest> chosen_manifest(const Application* application, std::string path) {
   PosixDisk disk;
+  if (!path.empty()) LOCKSTEP_TRY(fetch_with_progress(path, BackupPart::state_at("")));
   if (!path.empty()) return read_manifest(disk, path);
   if (application != nullptr) return application->manifest();
   return fail(ErrorCode::usage,

@@ -86,31 +86,6 @@ void hold_standard_descriptors() {
     if (fcntl(descriptor, F_GETFD) < 0) open("/dev/null", descriptor == STDERR_FILENO ? O_WRONLY : O_RDONLY);
 }
 
-ExitCode report_verification(const Verification& verification, const std::string& data) {
-  if (verification.verdict == Verification::Verdict::equal) return ExitCode::success;
-  std::fflush(stdout);
-  if (verification.verdict == Verification::Verdict::incomplete) {
-    fmt::print(stderr,
-               "note: these values come from this replay and may differ from the values that the node had: {}\n",
-               verification.reason);
-    return ExitCode::success;
-  }
-  fmt::print(stderr,
-             "DIVERGED: this replay does not show what the node computed: {}\n"
-             "Use the build that wrote the journal. If this is that build, run: {}\n"
-             "If two members of a cluster differ, `replay bisect` shows the values that each one computed.\n",
-             verification.reason, next_command("verify --matrix", data));
-  return ExitCode::different;
-}
-
-ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch) {
-  const ExitCode code = report_verification(verification, data);
-  if (code == ExitCode::different && !ignore_mismatch)
-    fmt::print(stderr, "To see what this build computes after batch {}, add --ignore-mismatch.\n",
-               verification.equal_up_to_batch);
-  return code;
-}
-
 namespace {
 
 /// Each element of `units` is `factor` times the previous one. A number of the first unit has no decimals.

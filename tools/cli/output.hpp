@@ -14,7 +14,6 @@
 #include "base/error.hpp"
 #include "base/exit_code.hpp"
 #include "base/json_writer.hpp"
-#include "replay/core/replayer.hpp"
 
 namespace lockstep {
 
@@ -58,15 +57,6 @@ ExitCode exit_within_a_second(ExitCode code);
 /// Opens /dev/null in place of a closed stdin, stdout or stderr. Otherwise a journal file could get that descriptor and
 /// receive printed output. The replacement for stdout is read-only, so writes to it still fail.
 void hold_standard_descriptors();
-
-// Output that is common to the commands that replay a part of a journal.
-
-/// Warns on stderr unless the replay matched the node's recorded hashes. Returns ExitCode::different on a mismatch.
-ExitCode report_verification(const Verification& verification, const std::string& data);
-
-/// Like report_verification(), for commands that omit the results after a hash mismatch. Also tells the user that
-/// --ignore-mismatch shows those results.
-ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch);
 
 /// These three functions format a quantity with about three digits: "1.25 MiB", "310 ns", "52.4 k/s".
 [[nodiscard]] std::string bytes_text(std::uint64_t bytes);

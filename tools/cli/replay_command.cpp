@@ -16,6 +16,8 @@
 #include <iostream>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <ranges>
+#include <span>
 #include <utility>
 
 #include "backup/fetch.hpp"
@@ -24,9 +26,11 @@
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "history/boundary_states.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
 #include "replay/checks/replay_stream.hpp"
+#include "replay/core/record_printer.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/bisect.hpp"
@@ -41,31 +45,45 @@
 #include "server/admin/admin_client.hpp"
 #include "server/admin/bundle_transfer.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_options.hpp"
 #include "tools/cli/replay_output.hpp"
 #include "tools/cli/shadow_command.hpp"
 
 namespace lockstep {
 namespace {
 
-void print_build_diff(const BuildDiff& diff, const std::string& data) {
+void print_skip_trial(const SkipTrial& trial) {
+  const std::string skipped = fmt::format("invocation {} crashed, and was skipped", trial.id.text());
+  if (trial.outcome == SkipTrial::Outcome::not_tried)
+    return fmt::print("INCOMPLETE: {}; it was not tried, because {}\n", skipped, trial.reason);
+  if (trial.outcome == SkipTrial::Outcome::fails)
+    return fmt::print("{}; it also fails in the other build: {}\n", skipped, trial.reason);
+
+  fmt::print("{}; the other build runs it:\n", skipped);
+  for (const InvocationDifference& found : trial.differences)
+    fmt::print("{}\n", found.text("this build", "other build"));
+}
+
+void print_build_diff(const BuildDiff& diff, const History& history) {
   for (const InvocationDifference& found : diff.listed) fmt::print("{}\n", found.text("this build", "other build"));
   if (diff.not_listed != 0) fmt::print("and {} more; raise --limit to list them\n", with_separators(diff.not_listed));
   if (diff.failure) return;
   if (diff.is_next_release)
     fmt::print("the other build is the next release; {}\n",
-               diff.baseline.from.batch != 0 ? fmt::format("it migrated the state at seq {}", diff.baseline.from.seq)
-                                             : "it started without actors, so use --from to include its migration");
+               diff.baseline.from.batch != 0
+                   ? fmt::format("it migrated the state at seq {}", diff.baseline.from.seq)
+                   : "it started without actors; to include its migration, pass a --from that follows a snapshot");
   fmt::print("compared {}: ", compared_range(diff.baseline));
-  if (diff.is_equal()) return fmt::print("both builds give the same results\n");
+  if (diff.is_equal())
+    return fmt::print("{}both builds give the same results\n", diff.skips.empty() ? "" : "apart from the skips, ");
   if (diff.invocations == 0)
     return fmt::print("all values are equal, but the hashes differ, so the builds cannot run in one cluster\n");
   fmt::print("{} with different results\n", with_separators(diff.invocations));
   for (const auto& [kind, count] : diff.counts) fmt::print("  {:7} {}\n", kind, pluralize(count, "difference"));
   if (!diff.listed.empty() && diff.listed.front().seq != 0)
-    fmt::print("next: {}\n", next_command(fmt::format("replay trace {}", diff.listed.front().seq), data));
+    fmt::print("next: {}\n", history.command(fmt::format("replay trace {}", diff.listed.front().seq)));
 }
 
 struct ReplayDiffCommand {
@@ -75,29 +93,46 @@ struct ReplayDiffCommand {
   bool follows = false;
   std::vector<std::string> admins;
   std::string monitoring;
+  HistoryFlags flags;
 
-  [[nodiscard]] ExitCode run(const Application& application) {
-    if (follows) return conclude(run_shadow({options, data, admins, monitoring, json}));
-    if (!admins.empty() || !monitoring.empty())
-      return report({ErrorCode::usage, "--admin and --monitoring require --follow"});
-    if (data.empty()) return report({ErrorCode::usage, "--data is required, unless --follow and --admin are given"});
-    if (const auto fetched = fetch_with_progress(data, BackupPart::of("", options.from, options.to)); !fetched)
-      return report(fetched.error());
-    const auto diff = run_comparison(diff_builds, application, data, options, json);
-    if (!diff) return report(diff.error());
-    if (!json) print_build_diff(*diff, data);
+  static constexpr const char* schema = "lockstep.diff/1";
+
+  [[nodiscard]] Result<ExitCode> compare(const Application* application) const {
+    const auto history = LOCKSTEP_TRY(flags.open(data, BackupPart::of("", options.from, options.to), application));
+    if (history->needs_runner())
+      return replay_releases(*history,
+                             {.span = LOCKSTEP_TRY(checked_span(history->directory(), options.from, options.to)),
+                              .json_schema = json ? schema : nullptr,
+                              .is_check = true,
+                              .needs_results = true,
+                              .has_part_flags = false});
+
+    const auto diff = LOCKSTEP_TRY(run_comparison(diff_builds, *history, options));
+    if (!diff) return print_nothing_compared(json);
+    json ? print_json_line(*diff) : print_build_diff(*diff, *history);
     if (diff->failure) return report(*diff->failure);
-    report_verification(diff->baseline.end.verification, data);
-    return diff->is_equal() ? ExitCode::success : ExitCode::different;
+    if (!json) std::ranges::for_each(diff->skips, print_skip_trial);
+
+    report_verification(diff->baseline.end.verification, *history);
+    return exit_code_of_check(diff->verdict());
+  }
+
+  [[nodiscard]] Result<ExitCode> run(const Application* application) const {
+    if (follows && application == nullptr) return fail_without_actor_code("replay diff --follow");
+    if (follows) return run_shadow({options, data, admins, monitoring, json});
+    if (!admins.empty() || !monitoring.empty())
+      return fail(ErrorCode::usage, "--admin and --monitoring require --follow");
+    if (data.empty()) return fail(ErrorCode::usage, "--data is required, unless --follow and --admin are given");
+    return conclude_with_json(json ? schema : nullptr, compare(application));
   }
 };
 
 /// Adds `replay diff` and the internal command `replay stream`, which runs one replay in a child process.
-void add_replay_diff(cli::Command group, const Application& application) {
+void add_replay_diff(cli::Command group, const Application* application) {
   auto diff = std::make_shared<ReplayDiffCommand>();
   cli::Command command =
       group.add("diff", "List the replies and fields that differ when another build runs the journal",
-                [diff, &application] { return diff->run(application); });
+                [diff, application] { return conclude(diff->run(application)); });
   command.text("--data", &diff->data, "Data directory or backup");
   command.text("--with", &diff->options.other_build, "Executable of another build, or of the next release").required();
   command.text("--from", &diff->options.from,
@@ -112,12 +147,14 @@ void add_replay_diff(cli::Command group, const Application& application) {
   add_admin_list(command, &diff->admins, "With --follow: admin address of any member of the cluster to read from");
   command.text("--monitoring", &diff->monitoring, "With --follow: serve /metrics at this HOST:PORT");
   add_backup_token_options(command);
+  diff->flags.add_to(command);
   command.json_flag(&diff->json);
+  if (application == nullptr) return;
 
   auto settings = std::make_shared<std::string>();
-  const auto stream = [settings, &application] {
+  const auto stream = [settings, application] {
     install_crash_handler();
-    return conclude(stream_replay(application, *settings));
+    return conclude(stream_replay(*application, *settings));
   };
   group.hidden()
       .add("stream", "The child process of diff and verify --matrix", stream)
@@ -125,37 +162,86 @@ void add_replay_diff(cli::Command group, const Application& application) {
       .required();
 }
 
+std::unexpected<Error> fail_to_write(const std::string& path) {
+  return fail(ErrorCode::io, fmt::format("cannot write {}: {}", path, errno_text(errno)));
+}
+
+/// Appends the events of a trace file to `stream`, as the process `release`. Shifts their times to `origin_ns`, which
+/// the first file sets.
+void append_perfetto_events(const std::string& path, std::uint32_t release, std::optional<std::int64_t>& origin_ns,
+                            JsonStream& stream) {
+  std::optional<double> shift_us;
+  std::ifstream file(path);
+  for (std::string line; std::getline(file, line);) {
+    if (line.ends_with(',')) line.pop_back();
+    nlohmann::json event = parse_json(line);
+    if (!event.is_object() || !event.contains("ph")) continue;
+
+    if (event["ph"] == "X" && !shift_us) {
+      const std::int64_t time_ns = parse_timestamp(event["args"].value("time", "")).value_or(0);
+      if (!origin_ns) origin_ns = time_ns;
+      shift_us = static_cast<double>(time_ns - *origin_ns) / 1000 - event.value("ts", 0.0);
+    }
+    if (event.contains("ts")) event["ts"] = event.value("ts", 0.0) + shift_us.value_or(0);
+    event["pid"] = release;
+    stream.add(event);
+  }
+}
+
+using OutputFile = std::unique_ptr<std::FILE, int (*)(std::FILE*)>;
+
+Result<OutputFile> create_private_file(const std::string& path) {
+  OutputFile file(std::fopen(path.c_str(), "we"), std::fclose);
+  if (file == nullptr) return fail_to_write(path);
+
+  // A file that has existed keeps its mode, which may let others read the messages.
+  std::error_code error;
+  if (std::filesystem::is_regular_file(path, error) && ::fchmod(::fileno(file.get()), 0600) != 0)
+    return fail_to_write(path);
+  return file;
+}
+
 struct TraceCommand {
-  const Application& application;
+  const Application* application;
   TraceOptions options = {};
   std::string data = {};
   std::string perfetto = {};
   std::vector<std::string> groups = {};  ///< NAME=DIR
   std::uint64_t max_changes = 20;
-  ReleaseOptions releases = {};
+  HistoryFlags flags = {};
   bool json = false;
+  std::unique_ptr<History> history = {};
+
+  static constexpr const char* schema = "lockstep.trace/1";
 
   Result<TraceSummary> run_trace(const std::function<void(const CausalTree&)>& receive) {
-    PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
-    Progress progress("replaying", "messages", directory.last().seq);
+    const auto part = LOCKSTEP_TRY(history->own_part());
+    const auto [after, last] = LOCKSTEP_TRY(traced_range(part, options));
+    Progress progress("replaying", "messages", part.last().seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
-    options.find_earlier_origin = [&](const TimerName& timer) {
-      return find_earlier_timer_origin(directory, releases.releases, timer);
-    };
-    std::deque<DataDirectory> others;
+    options.find_earlier_origin = std::bind_front(find_earlier_timer_origin, std::ref(*history), part.release());
+
+    std::vector<std::unique_ptr<History>> others;
     for (const std::string& group : groups) {
       const std::size_t equals = group.find('=');
-      std::string location = group.substr(equals + 1);
-      LOCKSTEP_TRY(fetch_with_progress(location, {.from = "start", .to = {}}));
-      others.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, location)));
-      options.groups[group.substr(0, equals)] = &others.back();
+      others.push_back(
+          LOCKSTEP_TRY(HistoryFlags().open(group.substr(equals + 1), {.from = "start", .to = {}}, application)));
+      options.groups[group.substr(0, equals)] = &others.back()->directory();
     }
+
     install_crash_handler();
-    return trace(directory, application, options, [&](const CausalTree& tree) {
-      if (perfetto.empty()) progress.finish();
-      receive(tree);
-    });
+    TraceSummary whole;
+    const auto run = [&](const DataDirectory& view, const Position& start) -> Result<Verification> {
+      options.resumes_after = start;
+      const TraceSummary next = LOCKSTEP_TRY(trace(view, *application, options, [&](const CausalTree& tree) {
+        if (perfetto.empty()) progress.finish();
+        receive(tree);
+      }));
+      whole = {whole.trees + next.trees, whole.invocations + next.invocations, next.note, next.skipped};
+      return next.verification;
+    };
+    whole.verification = LOCKSTEP_TRY(history->replay(part, after, last, run, proof_unless(options.ignore_mismatch)));
+    return whole;
   }
 
   /// Returns a follow-up command to suggest after printing a trace: either debug a handler in gdb, or repeat the trace
@@ -179,63 +265,86 @@ struct TraceCommand {
       next = suggestion(tree);
     }));
     if (!summary.note.empty()) fmt::print("{}\n", summary.note);
-    if (!next.empty()) fmt::print("next: {}\n", next_command(next, data));
+    if (summary.skipped)
+      fmt::print("to run it without the skip: {}\n", history->command("replay gdb --at " + summary.skipped->text()));
+    if (!next.empty()) fmt::print("next: {}\n", history->command(next));
     return summary;
   }
 
   Result<TraceSummary> export_trees() {
-    const auto write_error = [&] {
-      return fail(ErrorCode::io, fmt::format("cannot write {}: {}", perfetto, strerrordesc_np(errno)));
-    };
-    const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(perfetto.c_str(), "we"), std::fclose);
-    if (file == nullptr) return write_error();
-    // A file that has existed keeps its mode, which may let others read the messages.
-    std::error_code error;
-    if (std::filesystem::is_regular_file(perfetto, error) && ::fchmod(::fileno(file.get()), 0600) != 0)
-      return write_error();
-
+    const OutputFile file = LOCKSTEP_TRY(create_private_file(perfetto));
     JsonStream stream(file.get(), "traceEvents");
     PerfettoEvents events([&](const nlohmann::json& event) { stream.add(event); });
     auto summary = run_trace([&](const CausalTree& tree) { events.add(tree); });
-    stream.finish({{"metadata", json_summary("lockstep.trace/1", summary)}});
-    if (std::fflush(file.get()) != 0) return write_error();
-    if (json) print_json_line(json_summary("lockstep.trace/1", summary));
+    stream.finish({{"metadata", json_summary(schema, summary)}});
+    if (std::fflush(file.get()) != 0) return fail_to_write(perfetto);
+    if (json) print_json_line(json_summary(schema, summary));
     if (!json && summary && !summary->note.empty()) fmt::print("{}\n", summary->note);
-    if (!json && summary)
-      fmt::print("wrote {} to {}; open the file at https://ui.perfetto.dev\n",
-                 pluralize(summary->invocations, "invocation"), perfetto);
+    if (!json && summary) print_written(summary->invocations);
     return summary;
   }
 
   Result<TraceSummary> print_json_trees() {
     JsonStream stream(stdout, "trees");
     auto summary = run_trace([&](const CausalTree& tree) { stream.add(tree); });
-    stream.finish(json_summary("lockstep.trace/1", summary));
+    stream.finish(json_summary(schema, summary));
     return summary;
   }
 
-  ExitCode run() {
+  /// Has each release write its own file, and joins them.
+  Result<ExitCode> export_releases(RangeCommand command) {
+    const std::string scratch = LOCKSTEP_TRY(history->scratch());
+    const auto file_of = [&](const Release& release) {
+      return fmt::format("{}/trace-{}", scratch, release.genesis.release);
+    };
+    command.json_schema = schema;
+    command.arguments = [&](const Release& release) {
+      return with_option(with_option(own_arguments(), "--json=true"), "--perfetto=" + file_of(release));
+    };
+    const OutputFile file = LOCKSTEP_TRY(create_private_file(perfetto));
+    const RangeResult result = LOCKSTEP_TRY(run_releases(*history, command));
+
+    JsonStream stream(file.get(), "traceEvents");
+    std::optional<std::int64_t> origin_ns;
+    for (const Release& release : history->directory().releases())
+      append_perfetto_events(file_of(release), release.genesis.release, origin_ns, stream);
+    stream.finish({{"metadata", result.json}});
+    if (std::fflush(file.get()) != 0) return fail_to_write(perfetto);
+
+    if (json) print_json_line(result.json);
+    if (!json) print_written(result.json.value("invocations", std::uint64_t{0}));
+    if (!json && result.code != ExitCode::success)
+      fmt::print("INCOMPLETE: {}\n", result.json["verification"].value("reason", "a release could not be replayed"));
+    note_breaks(*history, result.breaks);
+    return result.code;
+  }
+
+  void print_written(std::uint64_t invocations) const {
+    fmt::print("wrote {} to {}; open the file at https://ui.perfetto.dev\n", pluralize(invocations, "invocation"),
+               perfetto);
+  }
+
+  Result<ExitCode> run() {
     BackupPart part = BackupPart::of(options.target);
     if (options.timer_firings != 0 || !groups.empty()) part.to.clear();
-    if (const auto fetched = fetch_with_progress(data, part); !fetched) return report(fetched.error());
-    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-      const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
-      if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
-        return ReleaseReplay::Batches{first, last};
-      return fail(ErrorCode::usage, fmt::format("--perfetto cannot span releases; split the range at seq {}",
-                                                directory.release_at(first).end->position.seq));
-    };
-    if (const auto done = replay_releases(application, releases, {data, batches, json ? "lockstep.trace/1" : nullptr}))
-      return *done;
+    history = LOCKSTEP_TRY(flags.open(data, part, application));
+    if (history->needs_runner()) {
+      const auto [after, last] = LOCKSTEP_TRY(traced_range(history->directory(), options));
+      const RangeCommand command{HistorySpan::between(after, last), json ? schema : nullptr};
+      return perfetto.empty() ? replay_releases(*history, command) : export_releases(command);
+    }
+
     const auto summary = !perfetto.empty() ? export_trees() : json ? print_json_trees() : print_trees();
-    return summary ? report_withheld(summary->verification, data, options.ignore_mismatch) : report(summary.error());
+    return summary ? report_withheld(summary->verification, *history, options.ignore_mismatch)
+                   : report(summary.error());
   }
 };
 
-void add_trace(cli::Command replay, const Application& application) {
+void add_trace(cli::Command replay, const Application* application) {
   auto own = std::make_shared<TraceCommand>(application);
-  cli::Command command =
-      replay.add("trace", "Show everything that a request or timer caused", [own] { return own->run(); });
+  cli::Command command = replay.add("trace", "Show everything that a request or timer caused", [own] {
+    return conclude_with_json(own->json ? own->schema : nullptr, own->run());
+  });
   command
       .text("TARGET", &own->options.target, "Sequence number, timestamp, invocation ID, or a range A..B (B excluded)")
       .required();
@@ -253,12 +362,12 @@ void add_trace(cli::Command replay, const Application& application) {
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->options.ignore_mismatch,
                "Show results even if the replay fails the hash check");
-  add_release_options(command, own->releases);
+  own->flags.add_to(command);
   command.json_flag(&own->json);
 }
 
 struct BlameCommand {
-  const Application& application;
+  const Application* application;
   std::string path = {};
   std::string data = {};
   std::string from = "start";
@@ -267,8 +376,11 @@ struct BlameCommand {
   std::uint64_t last = 0;  ///< Number of newest invocations to list; 0 lists all.
   bool finds_lines = false;
   bool ignore_mismatch = false;
-  ReleaseOptions releases = {};
+  HistoryFlags flags = {};
   bool json = false;
+  std::unique_ptr<History> history = {};
+
+  static constexpr const char* schema = "lockstep.blame/1";
 
   void print_hosted_notes(const BlameOptions& options) const {
     constexpr std::uint64_t many_records = 20'000;
@@ -282,32 +394,59 @@ struct BlameCommand {
           "note: this search saves the hosted object after each change; to shorten it, add --last N or --from\n");
   }
 
+  /// Appends the last `count` changes from `options.from` on to `newest`, and keeps only that many.
+  Result<BlameSummary> collect_newest(const DataDirectory& part, const BlameOptions& options, std::uint64_t count,
+                                      std::deque<BlameEntry>& newest) const {
+    std::deque<BlameEntry> found;
+    const BlameSummary summary = LOCKSTEP_TRY(blame_newest(part, *application, options, count, found));
+    if (finds_lines) LOCKSTEP_TRY(find_source_lines(part, *application, options, found));
+
+    newest.append_range(found | std::views::as_rvalue);
+    while (newest.size() > count) newest.pop_front();
+    return summary;
+  }
+
   Result<BlameSummary> run_blame(const std::function<void(const BlameEntry&)>& receive) const {
-    PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
-    BlameOptions options;
-    options.path = LOCKSTEP_TRY(parse_actor_path(directory.manifest(), path));
-    options.from = LOCKSTEP_TRY(directory.resolve_before(from));
-    options.to = LOCKSTEP_TRY(directory.resolve(to));
-    options.ignore_mismatch = ignore_mismatch;
+    const auto part = LOCKSTEP_TRY(history->own_part());
+    const Position after = LOCKSTEP_TRY(part.resolve_before(from));
+    BlameOptions options{.path = LOCKSTEP_TRY(parse_actor_path(part.manifest(), path)),
+                         .ignore_mismatch = ignore_mismatch};
+    options.from = after;
+    options.to = LOCKSTEP_TRY(part.resolve(to));
     Progress progress("replaying", "messages", options.to->seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+    const auto print = [&](const BlameEntry& entry) {
+      progress.finish();
+      receive(entry);
+    };
+
     install_crash_handler();
-    const StateDescriptor& actor = *directory.descriptor_of(options.path.actor.type);
-    const bool has_objects = !hosted_paths(actor, options.path.field).empty();
+    const bool has_objects = !hosted_paths(*part.descriptor_of(options.path.actor.type), options.path.field).empty();
     if (has_objects && !json) print_hosted_notes(options);
-    if (last == 0 && !finds_lines)
-      return blame(directory, application, options, [&](const BlameEntry& entry) {
-        progress.finish();
-        receive(entry);
-      });
-    const std::uint64_t default_last = has_objects ? 10 : 1000;
+    const std::uint64_t default_count = has_objects ? 10 : 1000;
+    const std::uint64_t count = last == 0 && finds_lines ? default_count : last;
+
+    std::optional<BlameSummary> whole;
+    std::optional<Verification> of_newest;  // Set if the last replay alone has all the wanted changes.
     std::deque<BlameEntry> newest;
-    auto summary = blame_newest(directory, application, options, last != 0 ? last : default_last, newest);
-    if (summary && finds_lines) LOCKSTEP_TRY(find_source_lines(directory, application, options, newest));
-    progress.finish();
-    for (const BlameEntry& entry : newest) receive(entry);
-    return summary;
+    const auto run = [&](const DataDirectory& view, const Position& start) -> Result<Verification> {
+      options.from = start;
+      const BlameSummary next = LOCKSTEP_TRY(count == 0 ? blame(view, *application, options, print)
+                                                        : collect_newest(view, options, count, newest));
+      const bool is_enough =
+          count != 0 && next.entries >= count && next.verification.verdict != Verification::Verdict::diverged;
+      of_newest = is_enough ? std::optional(next.verification) : std::nullopt;
+      whole ? whole->extend(next) : static_cast<void>(whole.emplace(next));
+      return next.verification;
+    };
+    Verification verification =
+        LOCKSTEP_TRY(history->replay(part, after, *options.to, run, proof_unless(ignore_mismatch)));
+    if (of_newest) of_newest->breaks = std::move(verification.breaks);
+    whole->verification = of_newest.value_or(std::move(verification));
+
+    std::ranges::for_each(newest, print);
+    report_result_count(*history, newest.size());
+    return *whole;
   }
 
   Result<BlameSummary> print_entries() const {
@@ -318,7 +457,7 @@ struct BlameCommand {
       next = "replay trace " +
              (request ? std::to_string(request->seq) : entry.cause.firing.value_or(entry.invocation.id).text());
     }));
-    if (summary.verification.verdict == Verification::Verdict::diverged && !ignore_mismatch) return summary;
+    if (summary.is_withheld) return summary;
     const InvocationRecord saves{.changes = summary.later_changes};
     if (!saves.changes.empty())
       fmt::print("after the actor's last handler\n  {}\n\n", join(saves.lines(max_changes), "\n  "));
@@ -327,47 +466,49 @@ struct BlameCommand {
                  summary.first_value ? "was " + excerpt_strings(*summary.first_value) : "did not exist");
     const char* const absent =
         summary.actor_existed ? "the value does not exist at the end" : "the actor does not exist in this range";
-    fmt::print("{} from seq {} to seq {}; {}\n",
+    fmt::print("{}{} from seq {} to seq {}; {}\n",
+               summary.verification.left_out.empty() ? "" : "apart from what was left out, ",
                pluralize(summary.entries + (saves.changes.empty() ? 0U : 1U), "change"),
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
                summary.value ? "the last value is " + excerpt_strings(*summary.value) : absent);
     if (summary.is_partial) fmt::print("earlier changes were not searched; to list more, raise --last\n");
     if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
-    fmt::print("next: {}\n", next_command(next + releases_argument(releases), data));
+    fmt::print("next: {}\n", history->command(next));
     return summary;
   }
 
   Result<BlameSummary> print_json_entries() const {
     JsonStream stream(stdout, "invocations");
     auto summary = run_blame([&](const BlameEntry& entry) { stream.add(entry); });
-    stream.finish(json_summary("lockstep.blame/1", summary));
+    stream.finish(json_summary(schema, summary));
     return summary;
   }
 
-  [[nodiscard]] ReleaseReplay across_releases() const {
-    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-      const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
-      const Position through = LOCKSTEP_TRY(directory.resolve(to));
-      return ReleaseReplay::Batches{after.completed_batch() + 1, through.batch};
-    };
+  [[nodiscard]] Result<ExitCode> run_in_releases() const {
+    const auto [after, through] = LOCKSTEP_TRY(resolve_range(history->directory(), from, to));
     const auto has_value = [this](const Manifest& manifest) -> Result<void> {
       LOCKSTEP_TRY(parse_actor_path(manifest, path));
       return {};
     };
-    return {data, batches, json ? "lockstep.blame/1" : nullptr, false, has_value};
+    return replay_releases(*history, {.span = HistorySpan::between(after, through),
+                                      .json_schema = json ? schema : nullptr,
+                                      .newest = last,
+                                      .applies_to = has_value});
   }
 
-  [[nodiscard]] ExitCode run() {
-    if (const auto fetched = fetch_with_progress(data, {from, to}); !fetched) return report(fetched.error());
-    if (const auto done = replay_releases(application, releases, across_releases())) return *done;
+  [[nodiscard]] Result<ExitCode> run() {
+    history = LOCKSTEP_TRY(flags.open(data, {from, to}, application));
+    if (history->needs_runner()) return run_in_releases();
     const auto summary = json ? print_json_entries() : print_entries();
-    return summary ? report_withheld(summary->verification, data, ignore_mismatch) : report(summary.error());
+    return summary ? report_withheld(summary->verification, *history, ignore_mismatch) : report(summary.error());
   }
 };
 
-void add_blame(cli::Command replay, const Application& application) {
+void add_blame(cli::Command replay, const Application* application) {
   auto own = std::make_shared<BlameCommand>(application);
-  cli::Command command = replay.add("blame", "List the invocations that changed a value", [own] { return own->run(); });
+  cli::Command command = replay.add("blame", "List the invocations that changed a value", [own] {
+    return conclude_with_json(own->json ? own->schema : nullptr, own->run());
+  });
   command.text("PATH", &own->path, "An actor or a value in it, such as 'bank.Branch/3.accounts[19]'").required();
   command.text("--data", &own->data, "Data directory or backup").required();
   command.text("--from", &own->from, "First sequence number or timestamp to include").show_default();
@@ -377,7 +518,7 @@ void add_blame(cli::Command replay, const Application& application) {
                "Replay again to name the source line of each change; --last defaults to 1000, or 10 if hosted");
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
-  add_release_options(command, own->releases);
+  own->flags.add_to(command);
   command.json_flag(&own->json);
 }
 
@@ -398,29 +539,26 @@ std::string profiled_message_text(const ListedHandler& handler) {
 }
 
 struct ProfileCommand {
-  const Application& application;
+  const Application* application;
   std::string data = {};
   std::string from = "start";
   std::string to = "end";
-  ReleaseOptions releases = {};
+  HistoryFlags flags = {};
   bool json = false;
+  std::unique_ptr<History> history = {};
 
-  [[nodiscard]] Result<std::pair<Position, Position>> resolve_range(const DataDirectory& directory) const {
-    const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
-    const Position last = LOCKSTEP_TRY(directory.resolve(to));
-    if (last.batch < after.batch || last.seq < after.seq)
-      return fail(ErrorCode::usage, "--from must not be later than --to");
-    return std::pair(after, last);
-  }
+  static constexpr const char* schema = "lockstep.profile/1";
 
   [[nodiscard]] Result<Profile> measure() const {
-    PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
-    const auto range = LOCKSTEP_TRY(resolve_range(directory));
+    const auto directory = LOCKSTEP_TRY(history->own_part());
+    const auto range = LOCKSTEP_TRY(resolve_range(directory, from, to));
     Progress progress("profiling", "messages", range.second.seq);
     install_crash_handler();
-    return profile_handlers(directory, application,
-                            {range.first, range.second.batch, [&](std::uint64_t seq) { progress.update(seq); }});
+    const ProfileOptions options{range.first, range.second.batch, [&](std::uint64_t seq) { progress.update(seq); }};
+    Profile profile = LOCKSTEP_TRY(profile_handlers(directory, *application, options));
+    LOCKSTEP_TRY(
+        history->annotate_single_replay(profile.verification, HistorySpan::between(range.first, range.second)));
+    return profile;
   }
 
   static void print_handlers(const Profile& profile) {
@@ -461,39 +599,39 @@ struct ProfileCommand {
       fmt::print("  {:>7}  {} {} {}\n", nanoseconds_text(slow.self_ns), slow.id.text(), slow.actor,
                  profiled_message_text(slow.handler));
     const std::string trace_command = "replay trace " + profile.slowest.front().id.text();
-    fmt::print("next: {}\n", next_command(trace_command + releases_argument(releases), data));
+    fmt::print("next: {}\n", history->command(trace_command));
   }
 
-  [[nodiscard]] ExitCode run() {
-    if (const auto fetched = fetch_with_progress(data, {from, to}); !fetched) return report(fetched.error());
-    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-      const auto range = LOCKSTEP_TRY(resolve_range(directory));
-      return ReleaseReplay::Batches{range.first.completed_batch() + 1, range.second.batch};
-    };
-    constexpr const char* schema = "lockstep.profile/1";
-    if (const auto done = replay_releases(application, releases, {data, batches, json ? schema : nullptr}))
-      return *done;
+  [[nodiscard]] Result<ExitCode> run() {
+    history = LOCKSTEP_TRY(flags.open(data, {from, to}, application));
+    if (history->needs_runner()) {
+      const auto [after, last] = LOCKSTEP_TRY(resolve_range(history->directory(), from, to));
+      return replay_releases(*history, {HistorySpan::between(after, last), json ? schema : nullptr});
+    }
+
     const auto profile = measure();
     if (json) print_json_line(json_summary(schema, profile));
     if (!profile) return report(profile.error());
     if (!json) print(*profile);
-    return report_verification(profile->verification, data);
+    return report_verification(profile->verification, *history);
   }
 };
 
-void add_replay_profile(cli::Command replay, const Application& application) {
+void add_replay_profile(cli::Command replay, const Application* application) {
   auto own = std::make_shared<ProfileCommand>(application);
-  cli::Command command =
-      replay.add("profile", "Measure each handler, and name the slowest invocations", [own] { return own->run(); });
+  cli::Command command = replay.add("profile", "Measure each handler, and name the slowest invocations", [own] {
+    return conclude_with_json(own->json ? own->schema : nullptr, own->run());
+  });
   command.text("--data", &own->data, "Data directory or backup").required();
   command.text("--from", &own->from, "Start with the batch of this sequence number or timestamp").show_default();
   command.text("--to", &own->to, "Stop after the batch of this sequence number or timestamp").show_default();
-  add_release_options(command, own->releases);
+  own->flags.add_to(command);
   command.json_flag(&own->json);
 }
 
 struct BisectOptions {
   std::array<std::string, 2> paths;
+  HistoryFlags flags;
   bool json = false;
 };
 
@@ -539,7 +677,9 @@ void print_first_difference(const Application& application, const Bisection& fou
   }
 }
 
-void print_bisect_advice(const Bisection& found) {
+using BisectedHistories = std::vector<std::unique_ptr<History>>;
+
+void print_bisect_advice(const Bisection& found, const BisectedHistories& histories) {
   const auto& [a, b] = found.sides;
   fmt::print("\nA replay on this machine reproduces {}.\n", a.is_reproduced   ? "A"
                                                             : b.is_reproduced ? "B"
@@ -548,61 +688,74 @@ void print_bisect_advice(const Bisection& found) {
   for (const std::string& fact : found.undetermined) fmt::print("Note: {}.\n", fact);
   std::string next = found.cause == Bisection::Cause::memory ? "verify --checked" : "verify --matrix";
   if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
-  fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));
+  fmt::print("next: {}\n", (b.is_reproduced ? histories.back() : histories.front())->command(next));
 }
 
-void print_differing_rebuilds(const Bisection& found) {
+void print_differing_rebuilds(const Bisection& found, const History& first) {
   const auto& [a, b] = found.sides;
   fmt::print("DIVERGED in a rebuild; the hashes are equal up to batch {}\n", found.batches.after);
   if (!a.rebuild.empty()) fmt::print("On A, {}.\n", a.rebuild);
   if (!b.rebuild.empty()) fmt::print("On B, {}.\n", b.rebuild);
-  fmt::print("next: {}\n", next_command("verify --checked", a.path));
+  fmt::print("next: {}\n", first.command("verify --checked"));
 }
 
-void print_bisection(const Application& application, const Bisection& found) {
+void print_bisection(const Application& application, const Bisection& found, const BisectedHistories& histories) {
   for (char label = 'A'; const Bisection::Side& side : found.sides)
-    fmt::print("{}: {}{}\n", label++, side.path, side.node == 0 ? "" : fmt::format(" (node {})", side.node));
+    fmt::print("{}: {}{}\n", label++, with_backup_locations(side.path),
+               side.node == 0 ? "" : fmt::format(" (node {})", side.node));
   if (found.cause == Bisection::Cause::none) return fmt::print("equal up to batch {}\n", found.batches.after);
-  if (found.cause == Bisection::Cause::rebuild) return print_differing_rebuilds(found);
+  if (found.cause == Bisection::Cause::rebuild) return print_differing_rebuilds(found, *histories.front());
   fmt::print("DIVERGED: equal up to batch {}, different at batch {}\n", found.batches.after, found.batches.last);
   if (found.cause == Bisection::Cause::journal)
     return fmt::print(
         "The two journals hold different records. Compare the output of `journal dump` for those batches.\n");
   if (!found.actors.empty()) fmt::print("actors that differ: {}\n", summarize_actors(found.actors));
   print_first_difference(application, found);
-  print_bisect_advice(found);
+  print_bisect_advice(found, histories);
 }
 
-ExitCode bisect_command(const Application& application, const BisectOptions& options) {
-  install_crash_handler();
+Result<ExitCode> bisect_command(const Application* application, const BisectOptions& options) {
   std::optional<RemoteBundle> remote;
-  if (const auto admin = parse_admin_address(options.paths[1])) {
-    auto fetched = fetch_bundle(*admin);
-    if (!fetched) return report(fetched.error());
-    remote = std::move(*fetched);
+  if (const auto admin = parse_admin_address(options.paths[1])) remote = LOCKSTEP_TRY(fetch_bundle(*admin));
+
+  BisectedHistories histories;
+  std::vector<DataDirectory> directories;
+  std::array<std::string, 2> paths = options.paths;
+  for (std::string& path : std::span(paths).first(remote ? 1 : 2)) {
+    histories.push_back(LOCKSTEP_TRY(options.flags.open(path, {"start", "end"}, application)));
+    path = directories.emplace_back(histories.back()->directory()).path();
   }
+
+  auto pair = open_replica_pair(std::move(directories), std::move(remote), paths[1]);
+  const DataDirectory& first = histories.front()->directory();
+  const std::uint64_t differing_batch = pair ? pair->batches().last : 0;
+  const Position differing = differing_batch == 0 ? first.last() : Position{.batch = differing_batch};
+  LOCKSTEP_TRY(continue_in_executable_at(*histories.front(), differing, EarlierCommand::lacks_releases));
+
+  install_crash_handler();
   Progress progress("replaying", "messages", 0);
-  const auto found =
-      bisect(application, options.paths, std::move(remote), [&](std::uint64_t seq) { progress.update(seq); });
+  const auto on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+  const Bisection found = LOCKSTEP_TRY(bisect(*application, paths, std::move(pair), on_progress));
   progress.finish();
-  if (!found) return report(found.error());
-  options.json ? print_json_line(*found) : print_bisection(application, *found);
-  return found->cause == Bisection::Cause::none ? ExitCode::success : ExitCode::different;
+  options.json ? print_json_line(found) : print_bisection(*application, found, histories);
+  return found.cause == Bisection::Cause::none ? ExitCode::success : ExitCode::different;
 }
 
-void add_bisect(cli::Command group, const Application& application) {
+void add_bisect(cli::Command group, const Application* application) {
   auto options = std::make_shared<BisectOptions>();
   cli::Command command = group.add("bisect", "Find the handler call, field and source line where two nodes diverged",
-                                   [options, &application] { return bisect_command(application, *options); });
+                                   [options, application] { return conclude(bisect_command(application, *options)); });
   command.text("A", &options->paths.front(), "Divergence bundle or data directory of one node").required();
   command.text("B", &options->paths.back(), "Divergence bundle, data directory or admin address of another node")
       .required();
   add_admin_options(command);
+  options->flags.add_to(command);
   command.json_flag(&options->json);
 }
 
 struct GdbOptions : gdb::LaunchOptions {
   std::string role;
+  HistoryFlags flags;
 };
 
 /// Validates the options before gdb starts. An error found later, inside gdb, would not set this command's exit status.
@@ -615,14 +768,45 @@ Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& d
   return require_debug_info(application, symbolizer);
 }
 
-Result<void> gdb_command(GdbOptions options, const Application& application) {
-  LOCKSTEP_TRY(fetch_with_progress(options.data, {options.position, options.watch.empty() ? options.position : ""}));
-  PosixDisk disk;
-  const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data, application));
-  if (options.role.empty()) {
-    LOCKSTEP_TRY(check_gdb_options(options, directory, application));
-    return gdb::launch(options);
+/// Returns the position from which gdb runs to its first stop.
+Result<Position> find_gdb_start(const GdbOptions& options, History& history) {
+  const DataDirectory& whole = history.directory();
+  if (options.position.empty()) {
+    const auto own = std::ranges::find_last_if(whole.releases(),
+                                               [&](const Release& each) { return history.executables().is_own(each); });
+    return LOCKSTEP_TRY(whole.only(own.empty() ? whole.release() : own.front())).first();
   }
+
+  const std::uint64_t batch = LOCKSTEP_TRY(whole.resolve(options.position)).batch;
+  const std::uint64_t first_batch = std::max(whole.release_at(batch).first_batch(), whole.first().batch);
+  return whole.after_batch(batch == first_batch ? batch : batch - 1);
+}
+
+Result<void> launch_gdb(GdbOptions options, History& history) {
+  const Position start = LOCKSTEP_TRY(find_gdb_start(options, history));
+  LOCKSTEP_TRY(continue_in_executable_at(history, start, EarlierCommand::lacks_releases));
+  const DataDirectory release = LOCKSTEP_TRY(history.directory().replayable_at(start));
+
+  options.data = release.path();
+  if (options.position.empty()) options.position = "start";
+  LOCKSTEP_TRY(check_gdb_options(options, release, *history.application()));
+  const Position first_stop = LOCKSTEP_TRY(release.resolve(options.position));
+  note_breaks(history, LOCKSTEP_TRY(history.breaks_in(HistorySpan::at(first_stop))));
+  if (release.releases().size() > 1) LOCKSTEP_TRY(history.pass_on(release.release()));
+  return gdb::launch(options);
+}
+
+Result<void> gdb_command(const GdbOptions& options, const Application* own) {
+  const std::string from = options.position.empty() ? "start" : options.position;
+  const auto history =
+      LOCKSTEP_TRY(options.flags.open(options.data, {from, options.watch.empty() ? options.position : ""}, own));
+  if (options.role.empty()) return launch_gdb(options, *history);
+  if (own == nullptr) return fail_without_actor_code("replay gdb --role");
+
+  const Application& application = *own;
+  const Release release = LOCKSTEP_TRY(history->own_release());
+  const DataDirectory directory =
+      LOCKSTEP_TRY(history->directory().only(release, history->computed_first_state(release)));
   Progress progress("replaying", "messages", 0);
   const auto on_progress = [&](std::optional<std::uint64_t> seq) { seq ? progress.update(*seq) : progress.finish(); };
   if (options.role == "debuggee") return gdb::run_debuggee(directory, application, on_progress);
@@ -632,16 +816,19 @@ Result<void> gdb_command(GdbOptions options, const Application& application) {
   return {};
 }
 
-void add_replay_gdb(cli::Command group, const Application& application) {
+void add_replay_gdb(cli::Command group, const Application* application) {
   auto options = std::make_shared<GdbOptions>();
   cli::Command command = group.add("gdb", "Replay under gdb and stop in a handler",
-                                   [options, &application] { return conclude(gdb_command(*options, application)); });
+                                   [options, application] { return conclude(gdb_command(*options, application)); });
   command.text("--data", &options->data, "Data directory or backup").required();
-  command.text("--at", &options->position, "Sequence number, timestamp, invocation ID, start or end").show_default();
+  command.text(
+      "--at", &options->position,
+      "Sequence number, timestamp, invocation ID, start or end (default: the start of this program's release)");
   command.text("--watch", &options->watch,
                "Continue to the next change of a value, such as bank.Branch/3.accounts[19]");
   command.text("--gdb", &options->debugger, "The gdb program").show_default();
   command.choice("--role", &options->role, "Set for the processes that gdb starts", {"debuggee", "inspector"}).hidden();
+  options->flags.add_to(command);
   command.list("GDB_ARGUMENTS", &options->arguments, "Arguments for gdb after --, such as: -- -batch -ex backtrace");
 }
 
@@ -661,7 +848,7 @@ Result<void> print_paused_trace(Replayer& replayer, const nlohmann::json& reques
                              .paused = &replayer};
   JsonStream stream(stdout, "trees");
   const auto add = [&](const CausalTree& tree) { stream.add(tree); };
-  stream.finish(json_summary("lockstep.trace/1", trace(replayer.directory(), replayer.application(), options, add)));
+  stream.finish(json_summary(TraceCommand::schema, trace(replayer.directory(), replayer.application(), options, add)));
   return flush_stdout();
 }
 
@@ -786,7 +973,7 @@ Result<void> serve_paused_replay(const Application& application, const std::stri
 
 }  // namespace
 
-void add_replay(cli::Command parent, const Application& application) {
+void add_replay(cli::Command parent, const Application* application) {
   cli::Command group = parent.add("replay", "Replay a journal offline");
   add_trace(group, application);
   add_blame(group, application);
@@ -794,8 +981,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_replay_diff(group, application);
   add_bisect(group, application);
   add_replay_gdb(group, application);
-  add_replay_boundary(group, application);
-  add_replay_timer_origin(group, application);
+  if (application != nullptr) add_boundary_commands(group, *application);
 }
 
 void add_paused_replay(cli::Command parent, const Application& application) {

@@ -7,14 +7,15 @@
 
 #include <cstdint>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "base/error.hpp"
 #include "base/text.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
 #include "replay/core/data_directory.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 
@@ -34,22 +35,53 @@ nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) 
   return members;
 }
 
-/// Runs `compare` on the data directory `data` and shows a progress bar. If `json` is set, also prints the result or
-/// the error as JSON.
+/// Returns the span of a check, which starts at the last snapshot before `from`.
+inline Result<HistorySpan> checked_span(const DataDirectory& directory, const std::string& from,
+                                        const std::string& to) {
+  const Position first = LOCKSTEP_TRY(directory.resolve(from));
+  const Position last = LOCKSTEP_TRY(directory.resolve(to));
+  if (first.batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+  return HistorySpan::between(first, last);
+}
+
+/// Runs `compare` on the release of this process, and shows a progress bar. A delegate returns nullopt if no handler
+/// runs in its release. For any other process, that is an error.
 template <class Report, class Options>
-Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
-                              const Application& application, const std::string& data, Options options, bool json) {
+Result<std::optional<Report>> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
+                                             History& history, Options options) {
   constexpr std::uint64_t steps = 1000;
   Progress progress("comparing", "steps", steps);
   options.progress = [&](double fraction) { progress.update(static_cast<std::uint64_t>(fraction * steps)); };
-  PosixDisk disk;
-  const auto directory = DataDirectory::open(disk, data, application);
-  Result<Report> result = directory ? compare(*directory, options) : std::unexpected(directory.error());
-  progress.finish();
-  if (json)
-    print_json_line(result ? nlohmann::json(*result)
-                           : nlohmann::json{{"verdict", "failed"}, {"error", result.error().message}});
+  const DataDirectory part = LOCKSTEP_TRY(history.own_part());
+  Report result = LOCKSTEP_TRY(compare(part, options));
+
+  BaselineReplay& baseline = result.baseline;
+  report_result_count(history, baseline.invocations);
+  if (baseline.invocations == 0 && history.is_delegate()) return std::nullopt;
+  if (baseline.invocations == 0)
+    return fail(ErrorCode::incomplete, fmt::format("{}: no handler runs up to batch {}, so there is nothing to compare",
+                                                   part.path(), baseline.to.batch));
+
+  LOCKSTEP_TRY(
+      history.annotate_single_replay(baseline.end.verification, HistorySpan::between(baseline.from, baseline.to)));
   return result;
+}
+
+inline ExitCode print_nothing_compared(bool json) {
+  fmt::print("{}\n", json ? "{}" : "no handler runs in this release");
+  return ExitCode::success;
+}
+
+inline ExitCode exit_code_of_check(Verification::Verdict verdict) {
+  if (verdict == Verification::Verdict::diverged) return ExitCode::different;
+  return verdict == Verification::Verdict::equal ? ExitCode::success : ExitCode::incomplete;
+}
+
+/// Describes an element of "differences" in the JSON of `verify`.
+inline std::string recorded_difference_text(const nlohmann::json& difference) {
+  return fmt::format("at seq {}, {} is {} in the node's snapshot, but {} in the replay",
+                     difference.value("seq", std::uint64_t{0}), difference.value("path", ""),
+                     difference.value("recorded", ""), difference.value("replayed", ""));
 }
 
 inline std::string compared_range(const BaselineReplay& baseline) {

@@ -11,14 +11,16 @@
 #include "backup/backup.hpp"
 #include "backup/fetch.hpp"
 #include "base/text.hpp"
+#include "history/boundary_states.hpp"
+#include "history/record_export.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/export/table_writers.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_options.hpp"
 
 namespace lockstep {
 namespace {
@@ -29,7 +31,7 @@ struct StateOptions {
   std::string right;
   std::string path;
   std::string at;
-  ReleaseOptions installed;
+  HistoryFlags flags;
   Paging paging;
   bool json = false;
   // For `state export` and `state sql`.
@@ -41,6 +43,71 @@ struct StateOptions {
   std::string from;
   std::string to;
 };
+
+/// A snapshot file, or a History and a position in it.
+struct StateLocation {
+  std::string file = {};
+  std::unique_ptr<History> history = {};
+  Position position = {};
+
+  /// Returns a command line to suggest.
+  [[nodiscard]] std::string command(const std::string& arguments) const {
+    return history ? history->command(arguments) : next_command(arguments, file);
+  }
+  [[nodiscard]] Result<void> annotate(StateOrigin& origin) const {
+    if (!history) return {};
+    origin.verification.breaks = LOCKSTEP_TRY(history->breaks_in(HistorySpan::at(origin.position)));
+    return {};
+  }
+  [[nodiscard]] ExitCode report(const StateOrigin& origin) const {
+    return history ? report_verification(origin.verification, *history) : ExitCode::success;
+  }
+};
+
+/// Leaves the position unset.
+Result<StateLocation> locate(const StateAccess& access, const StateOptions& options, const std::string& path,
+                             const BackupPart& part) {
+  if (!access.disk.list(path) && !BackupStore::is_remote(path)) return StateLocation{path};
+  return StateLocation{.history = LOCKSTEP_TRY(options.flags.open(path, part, access.application))};
+}
+
+/// Returns only if this process can read the state at `position`. A snapshot needs no actor code.
+Result<void> continue_where_readable(History& history, const Position& position, const StateOptions& options) {
+  const bool has_snapshot = has_snapshot_at(history.directory(), position);
+  const bool is_tool = history.application() == nullptr;
+  if (has_snapshot && is_tool && !options.flags.names_executables()) return {};
+
+  // Without any executable, the tool's error lists the snapshots.
+  const Release& release = history.directory().release_at(position.batch);
+  const Result<bool> runs_here = history.runs_here(position);
+  const bool lacks_executable = !runs_here && runs_here.error().code == ErrorCode::incomplete;
+  if (lacks_executable && (has_snapshot || (is_tool && history.executables().untrusted_name(release).empty())))
+    return {};
+  return continue_in_executable_at(history, position, EarlierCommand::has_releases);
+}
+
+Result<StateLocation> locate_state(const StateAccess& access, const StateOptions& options) {
+  StateLocation location = LOCKSTEP_TRY(locate(access, options, options.data, BackupPart::state_at(options.at)));
+  if (!location.history) return location;
+
+  const DataDirectory& directory = location.history->directory();
+  const bool uses_snapshot = options.at.empty() && access.application == nullptr &&
+                             !options.flags.names_executables() && !directory.snapshots().empty();
+  location.position = LOCKSTEP_TRY(uses_snapshot ? Result<Position>(directory.snapshots().back())
+                                                 : directory.resolve(options.at.empty() ? "end" : options.at));
+  if (uses_snapshot && location.position.seq < directory.last().seq)
+    fmt::print(stderr, "note: this is the newest snapshot; for the state at seq {}, add --at end\n",
+               directory.last().seq);
+
+  LOCKSTEP_TRY(continue_where_readable(*location.history, location.position, options));
+  return location;
+}
+
+Result<std::unique_ptr<StateSource>> open_located(const StateAccess& access, const StateLocation& location,
+                                                  const std::string& at) {
+  if (!location.history) return open_state(access, location.file, at);
+  return open_state(access, location.history->directory(), location.position);
+}
 
 /// Returns the --at option that makes a later command show this same state, even if the journal has grown by then.
 std::string same_state(const StateOptions& options, const StateOrigin& origin) {
@@ -73,7 +140,7 @@ std::string page_memory_text(const StatePage& page, const char* separator) {
   return free_bytes == 0 ? text : fmt::format("{}, including {} of freed blocks", text, bytes_text(free_bytes));
 }
 
-void print_state_page(const StateOptions& options, const StatePage& page) {
+void print_state_page(const StateOptions& options, const StateLocation& location, const StatePage& page) {
   fmt::print("state at {}\n", with_backup_locations(page.origin.text()));
   if (!page.origin.pending_work.empty()) fmt::print("note: {}\n", page.origin.pending_work);
   for (const auto& [type, count] : page.actor_counts) fmt::print("{}: {}\n", type, pluralize(count, "actor"));
@@ -91,99 +158,138 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
   if (const std::uint64_t end = page.offset + page.entries.size(); end < page.total) {
     const std::string next = fmt::format("state show{}{} --offset {} --limit {}", path,
                                          same_state(options, page.origin), end, options.paging.limit);
-    fmt::print("{} more: {}\n", with_separators(page.total - end),
-               next_command(next + releases_argument(options.installed), options.data));
+    fmt::print("{} more: {}\n", with_separators(page.total - end), location.command(next));
   } else if (page.value && page.total == 0 && page.origin.is_replayed) {
-    fmt::print("next: {}\n", next_command("replay blame" + path + releases_argument(options.installed), options.data));
+    fmt::print("next: {}\n", location.command("replay blame" + path));
   }
 }
 
 Result<ExitCode> state_show(const StateAccess& access, StateOptions& options, Progress& progress) {
-  LOCKSTEP_TRY(fetch_with_progress(options.data, BackupPart::state_at(options.at)));
-  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
-  const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
-  const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging, access.application));
+  const StateLocation location = LOCKSTEP_TRY(locate_state(access, options));
+  const auto source = LOCKSTEP_TRY(open_located(access, location, options.at));
+  StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging, access.application));
+  LOCKSTEP_TRY(location.annotate(page.origin));
   progress.finish();
   if (options.json) {
     fmt::print("{}\n", with_backup_locations(page.json()));
   } else {
-    print_state_page(options, page);
+    print_state_page(options, location, page);
   }
-  return report_verification(page.origin.verification, options.data);
+  return location.report(page.origin);
 }
 
-void print_unconfirmed(const StateOptions& options, const StateDiff& diff) {
+void print_unconfirmed(const StateOptions& options, const StateDiff& diff, const std::string& program) {
   fmt::print("INCOMPLETE: the replays {}, but they are not confirmed to match what the nodes computed\n",
              diff.entries.empty() ? "show no difference" : "differ as listed");
   if ((diff.left.has_diverged() || diff.right.has_diverged()) && options.data.empty() && diff.left.is_replayed &&
       diff.right.is_replayed)
-    fmt::print("next: {} replay bisect {} {}\n", shell_word(program_invocation_name), shell_word(options.left),
+    fmt::print("next: {} replay bisect {} {}\n", shell_word(program), shell_word(options.left),
                shell_word(options.right));
 }
 
-void print_state_diff(const StateOptions& options, const StateDiff& diff) {
+void print_state_diff(const StateOptions& options, const StateDiff& diff, const std::string& program) {
   for (const StateOrigin* side : {&diff.left, &diff.right}) {
     fmt::print("{}: {}\n", side == &diff.left ? "A" : "B", with_backup_locations(side->text()));
     if (!side->pending_work.empty()) fmt::print("   {}\n", side->pending_work);
+    for (const KnownBreak& known : side->verification.breaks) fmt::print("   {}\n", known.text());
     if (!side->verification.reason.empty()) fmt::print("   not confirmed: {}\n", side->verification.reason);
   }
   for (const StateDiff::Entry& entry : diff.entries)
     fmt::print("  {}: {} -> {}\n", entry.path, entry.left ? entry.left->text : "none",
                entry.right ? entry.right->text : "none");
   if (diff.has_more) fmt::print("for more differences, add --offset {}\n", diff.offset + diff.entries.size());
-  if (diff.verdict == StateDiff::Verdict::incomplete) return print_unconfirmed(options, diff);
+  if (diff.verdict == StateDiff::Verdict::incomplete) return print_unconfirmed(options, diff, program);
   fmt::print("{}\n", diff.verdict == StateDiff::Verdict::equal ? "equal" : "DIFFERENT");
 }
 
-Result<void> fetch_compared_backups(Disk& disk, StateOptions& options) {
-  if (!options.data.empty()) {
-    const bool is_reversed =
-        parse_decimal<std::uint64_t>(options.left) > parse_decimal<std::uint64_t>(options.right).value_or(UINT64_MAX);
-    return fetch_with_progress(
-        options.data, is_reversed ? BackupPart{options.right, options.left} : BackupPart{options.left, options.right});
-  }
-  const bool is_position =
-      parse_decimal<std::uint64_t>(options.left) || parse_timestamp(options.left) || options.left == "start";
-  if (is_position && !disk.list(options.left))
-    return fail(ErrorCode::usage, "comparing two positions needs their data directory; add --data DIR");
-  for (const auto& [own, other] : {std::pair(&options.left, &options.right), {&options.right, &options.left}}) {
-    const auto directory =
-        Backup::is_at(*own) && options.at.empty() ? DataDirectory::open(disk, *other) : fail(ErrorCode::usage, "");
-    const std::string at = directory ? fmt::format("{}.0.1", directory->last_hashed_batch()) : options.at;
-    LOCKSTEP_TRY(fetch_with_progress(*own, {at, at}));
-  }
-  return {};
-}
+/// The two sides of `state diff`. With --data, only `left` has the History.
+struct ComparedStates {
+  StateLocation left = {};
+  StateLocation right = {};
+  StatePair pair = {};
+};
 
-Result<StatePair> open_compared_states(const StateAccess& access, const StateOptions& options) {
-  if (options.data.empty()) {
-    if (std::error_code ignored; std::filesystem::equivalent(options.left, options.right, ignored))
-      return fail(
-          ErrorCode::usage,
-          fmt::format(
-              "{} and {} are the same file or directory; name two different ones, or two positions with --data DIR",
-              options.left, options.right));
-    LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.left, options.at));
-    return open_replicas(access, options.left, options.right, options.at);
-  }
+Result<ComparedStates> open_positions(const StateAccess& access, const StateOptions& options) {
   if (!options.at.empty())
     return fail(ErrorCode::usage, "--at cannot be used with --data; give the two positions to compare as arguments");
-  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.right));
-  StatePair pair;
-  pair.left = LOCKSTEP_TRY(open_release_state(access, options.installed.releases, options.data, options.left));
-  pair.right = LOCKSTEP_TRY(open_state(access, options.data, options.right));
-  return pair;
+  const bool is_reversed =
+      parse_decimal<std::uint64_t>(options.left) > parse_decimal<std::uint64_t>(options.right).value_or(UINT64_MAX);
+  const BackupPart part =
+      is_reversed ? BackupPart{options.right, options.left} : BackupPart{options.left, options.right};
+
+  ComparedStates states{{.history = LOCKSTEP_TRY(options.flags.open(options.data, part, access.application))}};
+  History& history = *states.left.history;
+  const Position left = LOCKSTEP_TRY(history.directory().resolve(options.left));
+  const Position right = LOCKSTEP_TRY(history.directory().resolve(options.right));
+  // Another executable can pass on only the state at the end of a batch.
+  const bool prefers_left = right.ends_batch && !has_snapshot_at(history.directory(), left) &&
+                            (!left.ends_batch || has_snapshot_at(history.directory(), right));
+  LOCKSTEP_TRY(continue_where_readable(history, prefers_left ? left : right, options));
+
+  states.pair.left = LOCKSTEP_TRY(open_state_of_any_release(history, access, left));
+  states.pair.right = LOCKSTEP_TRY(open_state_of_any_release(history, access, right));
+  return states;
+}
+
+/// Of a backup, fetches the last position that the other side has hashed.
+Result<StateLocation> locate_replica(const StateAccess& access, const StateOptions& options, const std::string& path,
+                                     const std::string& other) {
+  std::string at = options.at;
+  if (at.empty() && Backup::is_at(path) && !Backup::is_at(other) && access.disk.list(other)) {
+    const StateLocation node = LOCKSTEP_TRY(locate(access, options, other, {}));
+    at = fmt::format("{}.0.1", node.history->directory().last_hashed_batch());
+  }
+  return locate(access, options, path, {at, at});
+}
+
+/// If one side is a snapshot file, a directory is opened at that snapshot's position.
+Result<ComparedStates> open_replicas(const StateAccess& access, const StateOptions& options) {
+  const bool is_position =
+      parse_decimal<std::uint64_t>(options.left) || parse_timestamp(options.left) || options.left == "start";
+  if (is_position && !access.disk.list(options.left))
+    return fail(ErrorCode::usage, "comparing two positions needs their data directory; add --data DIR");
+  if (std::error_code ignored; std::filesystem::equivalent(options.left, options.right, ignored))
+    return fail(
+        ErrorCode::usage,
+        fmt::format(
+            "{} and {} are the same file or directory; name two different ones, or two positions with --data DIR",
+            options.left, options.right));
+
+  ComparedStates states;
+  auto& [left, right, pair] = states;
+  left = LOCKSTEP_TRY(locate_replica(access, options, options.left, options.right));
+  right = LOCKSTEP_TRY(locate_replica(access, options, options.right, options.left));
+  if (!left.history) pair.left = LOCKSTEP_TRY(open_state(access, left.file, options.at));
+  if (!right.history) pair.right = LOCKSTEP_TRY(open_state(access, right.file, options.at));
+  if (pair.left && pair.right) return states;
+
+  History& history = left.history ? *left.history : *right.history;
+  const bool can_replay = access.application != nullptr || options.flags.names_executables();
+  left.position = right.position =
+      LOCKSTEP_TRY(left.history && right.history
+                       ? common_position(history.directory(), right.history->directory(), options.at, can_replay)
+                       : history.directory().after_batch((pair.left ? pair.left : pair.right)->position().batch));
+  LOCKSTEP_TRY(continue_where_readable(history, left.position, options));
+
+  if (!pair.left) pair.left = LOCKSTEP_TRY(open_located(access, left, ""));
+  if (!pair.right) pair.right = LOCKSTEP_TRY(open_located(access, right, ""));
+  LOCKSTEP_TRY(require_replicas(pair, options.left, options.right));
+  return states;
 }
 
 Result<ExitCode> state_diff(const StateAccess& access, StateOptions& options, Progress& progress) {
-  LOCKSTEP_TRY(fetch_compared_backups(access.disk, options));
-  const StatePair pair = LOCKSTEP_TRY(open_compared_states(access, options));
-  const StateDiff diff = LOCKSTEP_TRY(diff_states(*pair.left, *pair.right, options.path, options.paging));
+  const auto [left, right, pair] =
+      LOCKSTEP_TRY(options.data.empty() ? open_replicas(access, options) : open_positions(access, options));
+  StateDiff diff = LOCKSTEP_TRY(diff_states(*pair.left, *pair.right, options.path, options.paging));
+  LOCKSTEP_TRY(left.annotate(diff.left));
+  LOCKSTEP_TRY((options.data.empty() ? right : left).annotate(diff.right));
   progress.finish();
+
+  const History* const history = left.history ? left.history.get() : right.history.get();
   if (options.json) {
     fmt::print("{}\n", with_backup_locations(diff.json()));
   } else {
-    print_state_diff(options, diff);
+    print_state_diff(options, diff, history != nullptr ? history->program() : program_invocation_name);
   }
   if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
   if (diff.verdict == StateDiff::Verdict::equal && options.data.empty() &&
@@ -192,71 +298,67 @@ Result<ExitCode> state_diff(const StateAccess& access, StateOptions& options, Pr
   return diff.verdict == StateDiff::Verdict::equal ? ExitCode::success : ExitCode::different;
 }
 
-/// Fetches what an export needs, and switches to the executable of its release.
-Result<void> prepare_tables(const StateAccess& access, StateOptions& options) {
-  const bool is_history = options.requests || !options.events.empty();
+bool lists_records(const StateOptions& options) {
+  return options.requests || !options.events.empty();
+}
+
+/// Opens what an export needs. For a state, continues in the executable of its release.
+Result<StateLocation> locate_tables(const StateAccess& access, const StateOptions& options) {
   if (options.requests && !options.events.empty()) return fail(ErrorCode::usage, "use either --requests or --events");
-  if (is_history ? !options.at.empty() : !options.from.empty() || !options.to.empty())
+  if (lists_records(options) ? !options.at.empty() : !options.from.empty() || !options.to.empty())
     return fail(ErrorCode::usage, "use --at for the state, and --from and --to for --requests or --events");
-  if (is_history && access.application == nullptr)
-    return fail(ErrorCode::usage,
-                "--requests and --events need actor code; run this command with your application's executable");
-  LOCKSTEP_TRY(fetch_with_progress(
-      options.data, is_history ? BackupPart::of("", options.from, options.to) : BackupPart::state_at(options.at)));
-  return exec_release_at(options.installed.releases, options.data, is_history ? options.to : options.at);
+  if (!lists_records(options)) return locate_state(access, options);
+
+  const BackupPart part = BackupPart::of("", options.from, options.to);
+  return StateLocation{.history = LOCKSTEP_TRY(options.flags.open(options.data, part, access.application))};
 }
 
-Result<Verification> export_history(const StateAccess& access, const StateOptions& options, TableSink& sink) {
-  const auto whole = LOCKSTEP_TRY(DataDirectory::open(access.disk, options.data));
-  const Position after = LOCKSTEP_TRY(whole.resolve_before(options.from.empty() ? "start" : options.from));
-  const Position last = LOCKSTEP_TRY(whole.resolve(options.to.empty() ? "end" : options.to));
-  if (last.batch < after.batch || last.seq < after.seq)
-    return fail(ErrorCode::usage, "--from must not be later than --to");
-  const Release& release = whole.release_at(last.batch);
-  if (after.batch < release.first_batch())
-    return fail(ErrorCode::usage, fmt::format("an export cannot span releases; use --to {} and then --from {}",
-                                              release.start->position.seq - 1, release.start->position.seq + 1));
-  const auto directory = LOCKSTEP_TRY(whole.only(release));
-  if (after.batch < directory.first().batch) LOCKSTEP_TRY(directory.after_batch(after.batch));
-  if (options.from.empty() && after.seq != 0)
-    fmt::print(stderr, "note: the history that can be replayed starts at seq {}\n", after.seq + 1);
-  const HistoryRange range{directory, *access.application, after, last, access.on_progress};
-  return options.requests ? export_requests(range, sink) : export_events(range, options.events, sink);
-}
+/// Every row is confirmed or marked as unknown, so the output is completed even after a mismatch.
+Result<ExitCode> write_records(const StateAccess& access, const StateOptions& options, History& history,
+                               Progress& progress, TableSink& sink) {
+  if (const std::uint64_t first_seq = history.directory().first().seq; options.from.empty() && first_seq != 0)
+    fmt::print(stderr, "note: the history that can be replayed starts at seq {}\n", first_seq + 1);
 
-Result<ExitCode> write_tables(const StateAccess& access, const StateOptions& options, Progress& progress,
-                              TableSink& sink) {
-  Verification verification;
-  if (options.requests || !options.events.empty()) {
-    verification = LOCKSTEP_TRY(export_history(access, options, sink));
-  } else {
-    const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
-    progress.finish();
-    const StateOrigin origin = LOCKSTEP_TRY(export_state(*source, sink));
-    fmt::print(stderr, "state at {}\n", with_backup_locations(origin.text()));
-    if (!origin.pending_work.empty()) fmt::print(stderr, "note: {}\n", origin.pending_work);
-    verification = origin.verification;
-  }
+  const RecordExport wanted{options.from.empty() ? "start" : options.from, options.to.empty() ? "end" : options.to,
+                            options.events, access.on_progress};
+  const Verification verification = LOCKSTEP_TRY(export_records(history, wanted, sink));
   progress.finish();
-  if (verification.verdict != Verification::Verdict::diverged) LOCKSTEP_TRY(sink.finish());
-  return report_verification(verification, options.data);
+  LOCKSTEP_TRY(sink.finish());
+  return report_verification(verification, history);
+}
+
+Result<ExitCode> write_tables(const StateAccess& access, const StateOptions& options, const StateLocation& location,
+                              Progress& progress, TableSink& sink) {
+  if (lists_records(options)) return write_records(access, options, *location.history, progress, sink);
+
+  const auto source = LOCKSTEP_TRY(open_located(access, location, options.at));
+  progress.finish();
+  StateOrigin origin = LOCKSTEP_TRY(export_state(*source, sink));
+  LOCKSTEP_TRY(location.annotate(origin));
+  fmt::print(stderr, "state at {}\n", with_backup_locations(origin.text()));
+  if (!origin.pending_work.empty()) fmt::print(stderr, "note: {}\n", origin.pending_work);
+
+  progress.finish();
+  if (!origin.has_diverged()) LOCKSTEP_TRY(sink.finish());
+  return location.report(origin);
 }
 
 Result<ExitCode> state_export(const StateAccess& access, StateOptions& options, Progress& progress) {
   using enum TableFormat;
-  LOCKSTEP_TRY(prepare_tables(access, options));
+  const StateLocation location = LOCKSTEP_TRY(locate_tables(access, options));
   options.output.format = options.format == "csv" ? csv : options.format == "sqlite" ? sqlite : jsonl;
   const auto writer = LOCKSTEP_TRY(make_table_writer(options.output));
   // A progress bar would mix with the rows.
   const bool has_bar = !options.output.path.empty() || ::isatty(STDOUT_FILENO) == 0;
-  return write_tables(has_bar ? access : StateAccess{access.disk, access.application}, options, progress, *writer);
+  return write_tables(has_bar ? access : StateAccess{access.disk, access.application}, options, location, progress,
+                      *writer);
 }
 
 Result<ExitCode> state_sql(const StateAccess& access, StateOptions& options, Progress& progress) {
-  LOCKSTEP_TRY(prepare_tables(access, options));
+  const StateLocation location = LOCKSTEP_TRY(locate_tables(access, options));
   const auto writer = LOCKSTEP_TRY(make_table_writer(
       {.format = options.json ? TableFormat::jsonl : TableFormat::csv, .names_tables = false, .is_for_people = true}));
-  return write_tables(access, options, progress, *make_table_query(options.query, *writer));
+  return write_tables(access, options, location, progress, *make_table_query(options.query, *writer));
 }
 
 using StateAction = Result<ExitCode> (*)(const StateAccess&, StateOptions&, Progress&);
@@ -306,7 +408,7 @@ void add_state(cli::Command parent, const Application* application) {
     command.text("--data", &options->data, "Data directory, backup or snapshot file").required();
     command.text("--at", &options->at,
                  application != nullptr ? "Sequence number, timestamp or invocation (default: the end of the journal)"
-                                        : "Sequence number of a snapshot (default: the newest)");
+                                        : "Sequence number, timestamp or invocation (default: the newest snapshot)");
   }
   for (cli::Command command : {exported, sql}) {
     command.flag("--requests", &options->requests, "Use the table of requests and their outcomes instead of the state");
@@ -314,9 +416,7 @@ void add_state(cli::Command parent, const Application* application) {
     command.text("--from", &options->from, "First sequence number or timestamp of the requests or events");
     command.text("--to", &options->to, "Last sequence number or timestamp of the requests or events");
   }
-  for (cli::Command command : {show, diff, exported, sql})
-    command.text("--releases", &options->installed.releases,
-                 "Directory with an executable NAME-N for each release N in the journal");
+  for (cli::Command command : {show, diff, exported, sql}) options->flags.add_to(command);
   for (cli::Command command : {show, diff, sql}) command.json_flag(&options->json);
 }
 

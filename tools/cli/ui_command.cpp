@@ -5,17 +5,14 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "backup/fetch.hpp"
-#include "journal/disk/posix_disk.hpp"
-#include "replay/core/data_directory.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/history_flags.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
-#include "tools/cli/progress.hpp"
 #include "tools/console/console.hpp"
 
 namespace lockstep {
@@ -40,11 +37,8 @@ struct UiCommand {
     if (directories.size() > 2) return fail(ErrorCode::usage, "'ui' takes at most two directories");
     LOCKSTEP_TRY(console::require_assets());
     LOCKSTEP_TRY(require_distinct_sources(directories));
-    PosixDisk disk;
-    for (std::string& directory : directories) {
-      LOCKSTEP_TRY(fetch_with_progress(directory, {"start", "end"}));
-      LOCKSTEP_TRY(DataDirectory::open(disk, directory));
-    }
+    for (std::string& directory : directories)
+      directory = LOCKSTEP_TRY(HistoryFlags().open(directory, {"start", "end"}, nullptr))->directory().path();
     const auto at = LOCKSTEP_TRY(parse_endpoint(listen));
     if (!is_loopback(at))
       return fail(ErrorCode::usage,
@@ -87,7 +81,8 @@ void add_ui(cli::Command parent, const Application* application) {
   command.list("DIR,--data", &own->directories,
                "Data directory, backup or divergence bundle; add a second one to compare them");
   command.text("--listen", &own->listen, "Loopback HOST:PORT to serve DIR on; port 0 picks a free port").show_default();
-  command.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the journal");
+  command.text("--releases", &own->releases,
+               "Directory with executables NAME-N, in place of those that the history knows");
   command.text("--admin", &own->admin,
                "Admin address of a running node; prints its web console's URL, including the access token");
   add_admin_options(command);

@@ -16,6 +16,7 @@
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/application.hpp"
+#include "replay/core/history_file.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "replay/debugger/migration_difference.hpp"
@@ -439,8 +440,11 @@ struct UpgradeCommand {
       progress->update(bytes);
     };
     PosixDisk disk;
-    return upgrade_offline(disk, config, *application,
-                           {dry_run, show, ReleaseProcess::run_trial, ReleaseProcess::find_difference});
+    auto upgraded = upgrade_offline(disk, config, *application,
+                                    {dry_run, show, ReleaseProcess::run_trial, ReleaseProcess::find_difference});
+    if (upgraded && upgraded->is_needed && !dry_run)
+      record_own_executable(data, application->digest(), config.releases);
+    return upgraded;
   }
 
   void print_text(const OfflineUpgrade& upgrade) const {

@@ -88,7 +88,7 @@ class Inspector {
 struct LaunchOptions {
   std::string debugger = "gdb";
   std::string data;
-  std::string position = "start";
+  std::string position;
   std::string watch;  ///< The value to watch, such as `bank.Branch/3.accounts[19]`, or empty.
   /// Extra gdb arguments. Commands in them run after the replay reaches `position`.
   std::vector<std::string> arguments;

@@ -139,7 +139,7 @@ class Navigator:
         while count > 0 and read_control().event != Event.end:
             count -= self._advance(Goal.next, InvocationId()).event == Event.before_handler
         if count > 0:
-            print("the journal ends; stopping in its last handler")
+            print("the journal of this release ends; stopping in its last handler")
             return self.previous()
         self._enter_handler()
 

@@ -166,8 +166,13 @@ def test_a_killed_standalone_node(reads_clock, work):
     run(*upgrade)
     check_standalone("data", now, has_break=True)
     releases = install_releases(cards, work)["node.releases"]
-    assert "the history has a break" in run(cards_fixed, "verify", "--replay", "--data", "data", "--releases", releases)
-    assert len(run_json(cards_fixed, "verify", "backup", "--releases", releases)["breaks"]) == 1
+    verified = capture(cards_fixed, "verify", "--replay", "--data", "data", "--releases", releases, status=5)
+    assert "the history has a break" in verified.stderr and "OK" in verified.stdout.partition("== release 2")[2]
+    assert "confirmed in a break" in verified.stdout
+
+    # A replay from the backup's snapshot has an empty cache, as the confirmed one had.
+    verified = run_json(cards_fixed, "verify", "backup", "--releases", releases, status=5 if reads_clock else 0)
+    assert len(verified["breaks"]) == 1
 
 
 @causes

@@ -15,7 +15,18 @@ import pytest
 from node import Redis, run
 from poison_node import poison_add, poison_probe, poison_total
 from programs import poison
-from support import any_ports, contents, fails, flip_bit, patched_build, run_json, serve, serve_fails, with_resp
+from support import (
+    any_ports,
+    contents,
+    fails,
+    flip_bit,
+    patched_build,
+    run_json,
+    serve,
+    serve_fails,
+    with_resp,
+    without_executables,
+)
 
 host_value, crash_value = 664, 666
 total = 3 * host_value
@@ -174,8 +185,9 @@ def test_changed_message(work, changed, renamed):
     before = contents(data)
     difference = "type poison.Add: field value was removed"
     fails_to_start(renamed, data, 4, difference)
-    fails(4, [difference], renamed, "verify", "--replay", "--data", data)
+    assert f"== release 1 ({os.path.realpath(poison)})" in run(renamed, "verify", "--replay", "--data", data)
     assert contents(data) == before
+    fails(4, [difference], renamed, "verify", "--replay", "--data", without_executables(data))
 
     (snapshot,) = glob.glob(data + "/*.snp")
     for path in (data, snapshot):

@@ -271,9 +271,11 @@ def test_the_trace_of_a_timer_names_a_request_of_an_earlier_release():
             command = re.search("the audit is jammed; .*to see it, run: (.*)", node.wait_log("to see it")).group(1)
             node.stop()
 
-    assert "--releases has its executable" in run(*shlex.split(command))
-    trace = run(*shlex.split(command), *installed)
+    trace = run(*shlex.split(command))
     assert re.search(rf"set by \S+ for seq {jam['seq']}\b", trace), trace
+
+    os.remove(second)
+    assert "only if the history has its journal and its executable" in run(*shlex.split(command))
 
 
 def test_a_crash_in_the_trial_of_an_upgrade_is_quoted_from_its_first_line():

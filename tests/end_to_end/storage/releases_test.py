@@ -2,6 +2,7 @@
 """Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory."""
 
 import glob
+import json
 import os
 import re
 import shutil
@@ -13,7 +14,18 @@ import pytest
 from cluster import write_config
 from node import Node, run
 from programs import ledgers, lockstep
-from support import fails, flip_bit, journal_records, load, node_settings, patched_build, run_json, serve, serve_fails
+from support import (
+    fails,
+    flip_bit,
+    journal_records,
+    load,
+    node_settings,
+    patched_build,
+    run_json,
+    serve,
+    serve_fails,
+    without_executables,
+)
 
 first, second, third = ledgers
 installed = ("--releases", os.path.dirname(first))
@@ -41,6 +53,11 @@ def snapshots(data):
 def copy_of_history(work, history, with_snapshots=True):
     shutil.rmtree(work + "/copy", ignore_errors=True)
     return shutil.copytree(history, work + "/copy", ignore=None if with_snapshots else shutil.ignore_patterns("*.snp"))
+
+
+def isolated(work, history):
+    """Returns a copy of the third program, and one of the history. Neither leads to another executable."""
+    return shutil.copy(third, work + "/alone"), without_executables(history)
 
 
 def rebuild(work, program, *replacements):
@@ -89,15 +106,19 @@ def test_verify_across_releases(work, history):
         result = run_json(third, "verify", "--replay", "--data", data, *installed, "--jobs", "2")
         assert (result["verdict"], result["handlers"], result["from_batch"]) == ("equal", 3, 0), result
         assert [each["migration_verified"] for each in result["releases"]] == [False, True, True]
-    assert len(run_json(third, "verify", "--replay", "--data", data, status=5)["not_run"]) == 3
+    assert run_json(third, "verify", "--replay", "--data", history)["verdict"] == "equal"
+
+    alone, bare = isolated(work, data)
+    assert len(run_json(alone, "verify", "--replay", "--data", bare, status=5)["not_run"]) == 3
+    alone, bare = isolated(work, history)
     to_second, to_third = (record["seq"] for record in records(history, "activate"))
-    result = run_json(third, "verify", "--replay", "--data", history, status=5)
+    result = run_json(alone, "verify", "--replay", "--data", bare, status=5)
     assert (result["verdict"], result["equal_up_to_batch"], result["handlers"]) == ("incomplete", 0, 1), result
     assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [
         (1, to_second - 1),
         (to_second, to_third - 1),
     ]
-    run(third, "verify", "--replay", "--data", history, "--from", str(to_third))
+    run(alone, "verify", "--replay", "--data", bare, "--from", str(to_third))
 
 
 def test_trace_and_blame_across_releases(work, history):
@@ -109,11 +130,11 @@ def test_trace_and_blame_across_releases(work, history):
     migrations = run_json(third, "replay", "blame", account, "--data", history, *installed)["migrations"]
     assert [each["value_text"] for each in migrations] == ["{cents: 100}", "{micros: 2000000}"], migrations
     assert run_json(third, "replay", "blame", account + ".cents", "--data", history, *installed)["value_text"] == "200"
-    assert (
-        run_json(third, "replay", "blame", account, "--data", history, status=5)["verification"]["verdict"]
-        == "incomplete"
-    )
-    fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
+
+    alone, bare = isolated(work, history)
+    result = run_json(alone, "replay", "blame", account, "--data", bare, status=5)
+    assert result["verification"]["verdict"] == "incomplete"
+    fails(5, ["of release 1 did not run"], alone, "replay", "trace", str(deposits[0]), "--data", bare)
 
 
 def test_a_trace_repeats_a_migration_only_if_it_meets_damage(work, history):
@@ -144,24 +165,31 @@ def test_a_profile_covers_each_release(history):
     assert profile["verification"]["verdict"] == "equal" and not profile["not_run"], profile
 
 
-def test_an_export_cannot_span_releases(history):
-    to_second, to_third = (record["seq"] for record in records(history, "activate"))
+def test_an_export_spans_releases(history):
+    to_third = records(history, "activate")[1]["seq"]
     export = third, "state", "export", "--requests", "--data", history
-    fails(2, [f"use --to {to_third - 1} and then --from {to_third + 1}"], *export)
+    assert re.findall(r'"reply":\{"amount": (\d+)', run(*export)) == ["100", "200", "300"]
     assert run(*export, "--from", str(to_third + 1)).count("ledger.Deposit") == 1
-    trace = third, "replay", "trace", "start..end", "--data", history, *installed, "--perfetto", "trace.json"
-    error = f"--perfetto cannot span releases; split the range at seq {to_second}"
-    assert run_json(*trace, status=2) == {"schema": "lockstep.trace/1", "verdict": "failed", "error": error}
-    assert not os.path.exists("trace.json")
+
+    run(third, "replay", "trace", "start..end", "--data", history, "--perfetto", "trace.json")
+    events = json.loads(Path("trace.json").read_text())["traceEvents"]
+    assert [each["name"] for each in events if each["ph"] == "X"] == ["ledger.Deposit"] * 3
 
 
 def test_other_commands(work, history):
     early = str(records(history, "ledger.Deposit")[0]["seq"] - 1)
     assert "3000000" in run(third, "state", "show", account, "--data", history)
     run(first, "state", "show", "--data", history, "--at", early)
-    fails(4, ["executable of release 1"], third, "state", "show", "--data", history, "--at", early)
-    fails(5, ["is outside release 3"], third, "replay", "gdb", "--data", history, "--at", early)
-    fails(0, ["covers only release 2"], second, "replay", "diff", "--data", history, "--with", second)
+    fails(0, ["ledger-1 replays release 1"], third, "state", "show", "--data", history, "--at", early)
+    alone, bare = isolated(work, history)
+    for command in ("state", "show"), ("replay", "gdb"):
+        fails(5, ["cannot replay release 1", "NAME-1"], alone, *command, "--data", bare, "--at", early)
+
+    to_second, to_third = (record["seq"] for record in records(history, "activate"))
+    diff = second, "replay", "diff", "--data", history, "--with", second
+    fails(0, ["same results"], *diff, "--from", str(to_second + 1), "--to", str(to_third - 1))
+    assert run_json(*diff, status=1)["verdict"] == "diverged"  # Release 2 adds a field to the results of release 1.
+
     run(third, "manifest", "--diff", history)
     copy = copy_of_history(work, history)
     for command in (
@@ -218,9 +246,10 @@ def test_same_manifest(work, history):
     write_config(work + "/raised.toml", raised)
     assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5
     assert served_balance(third, data, settings=raised) == 300
-    assert [
-        gap["release"] for gap in run_json(third, "verify", "--replay", "--data", data, *installed, status=5)["not_run"]
-    ] == [4]
+    verify = third, "verify", "--replay", "--data", data, *installed
+    run(*verify)
+    os.remove(rebuilt)
+    assert [gap["release"] for gap in run_json(*verify, status=5)["not_run"]] == [4]
 
 
 def test_data_number_ahead_of_declared_number(work):
@@ -324,6 +353,12 @@ def test_faulty_hooks(work):
     assert served_balance(second, data) == 100
 
 
+def test_verify_names_the_value_that_a_migration_does_not_reproduce(work, history):
+    Path("hook").write_text("pid")
+    verify = "env", f"LEDGER_HOOK={work}/hook", third, "verify", "--replay", "--data", history
+    fails(1, ["DIVERGED", account + ".micros is 2000000 in the node's snapshot"], *verify)
+
+
 def test_state_across_releases(work, history):
     deposits = [str(record["seq"]) for record in records(history, "ledger.Deposit")]
     assert "= 100" in run(
@@ -332,7 +367,18 @@ def test_state_across_releases(work, history):
     hints = re.findall(r"next: (.*)", run(third, "replay", "blame", "ledger.Branch/9", "--data", history, *installed))
     assert len({run(*hint.split()) for hint in hints}) == 3, hints
     before = str(records(history, "activate")[0]["seq"] - 1)
-    fails(4, ["counters.rejected was added"], third, "state", "diff", before, "end", "--data", history, *installed)
+    fails(
+        1,
+        ["cents: 100 -> none", "counters.rejected: none -> 0"],
+        third,
+        "state",
+        "diff",
+        before,
+        "end",
+        "--data",
+        history,
+        *installed,
+    )
 
     data, releases = copy_of_history(work, history), tempfile.mkdtemp(dir=work)
     os.symlink(os.path.abspath(third), releases + "/ledger-3")

@@ -198,9 +198,10 @@ def test_restore_across_two_upgrades(work):
     def balance(data):
         return sql("select * from Branch_accounts where key = 1", "--data", data, *releases, program=newest)[0][-1]
 
-    fails(5, ["--releases"], newest, "verify", "backup")
+    alone = shutil.copy(newest, "alone")
+    fails(5, ["--releases"], f"./{alone}", "verify", "backup")
     run(newest, "verify", "backup", *releases)
-    fails(5, ["--releases"], newest, "restore", "backup", "--without", first, "--data", "incomplete")
+    fails(5, ["--releases"], f"./{alone}", "restore", "backup", "--without", first, "--data", "incomplete")
     assert not os.path.exists("incomplete")
     run(newest, "restore", "backup", "--before", str(int(first) + 1), "--data", "release1", *releases)
     run(newest, "restore", "backup", "--before", str(int(second) + 1), "--data", "release2", *releases)

@@ -20,7 +20,19 @@ import pytest
 from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
 from programs import bank, kv, lockstep, root
-from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, serve_fails, with_resp
+from support import (
+    any_ports,
+    contents,
+    fails,
+    flip_bit,
+    journal_records,
+    load,
+    run_json,
+    serve,
+    serve_fails,
+    with_resp,
+    without_executables,
+)
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
 compare_last = lockstep, "cluster", "compare", "--last=1"
@@ -60,7 +72,7 @@ def test_usage_and_help(work):
     fails(2, ["--data"], bank, "serve")
     fails(2, ["fsync", "write", "none"], bank, "serve", "--data", "x", "--durability", "maybe")
     fails(2, ["HOST:PORT"], bank, "serve", "--data", work + "/never", "--listen", "nonsense")
-    fails(2, ["needs actor code"], lockstep, "verify", "--replay", "x")
+    fails(2, ["is not a SHA-256 digest"], lockstep, "verify", "--trust", "yes", "x")
     fails(2, ["'3' is not an address"], lockstep, "cluster", "transfer", "--admin", "127.0.0.1:1", "3")
     fails(2, ["is not an address"], lockstep, "cluster", "snapshot", "--admin", "127.0.0.1:1,127.0.0.1:2")
     fails(2, ["'sevre'", "serve, cluster"], bank, "sevre")
@@ -162,9 +174,7 @@ def test_options_that_cannot_work_are_rejected():
         ("--at cannot be used with --data", bank, "state", "diff", "5", "9", "--data", "x", "--at", "7"),
         ("use --at for the state", bank, "state", "export", "--data", "x", "--from", "5"),
         ("use --at for the state", bank, "state", "export", "--data", "x", "--requests", "--at", "5"),
-        ("need actor code", lockstep, "state", "export", "--data", "x", "--requests"),
         ("--matrix chooses its own settings", bank, "verify", "--replay", "--data", "x", "--matrix", "--checked"),
-        ("--matrix covers one release", bank, "verify", "--replay", "--data", "x", "--matrix", "--releases", "."),
         ("--admin is required", bank, "replay", "diff", "--follow", "--with", bank),
         ("--follow needs either --admin", bank, "replay", "diff", "--follow", "--with", bank, "--data", "x", *nobody),
         ("put --admin after 'unfence'", lockstep, "recover", *nobody, "unfence"),
@@ -513,7 +523,8 @@ def test_replay_and_dump(work):
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
     assert 2000 <= run_json(bank, "verify", "--replay", "--to", "2000", "--data", first)["seq"] < verified["seq"]
     fails(2, [f"to seq {verified['seq']} "], bank, "verify", "--replay", "--to", "999999999", "--data", first)
-    fails(4, ["a different application"], kv, "verify", "--replay", "--data", first)
+    fails(4, ["a different application"], kv, "verify", "--replay", "--data", without_executables(first))
+    fails(5, ["its executable is missing"], lockstep, "verify", "--replay", without_executables(first))
     serve_fails(4, ["a different application"], kv, first)
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
@@ -540,7 +551,7 @@ def test_replay_and_dump(work):
     fails(2, ["'Nope'"], lockstep, "journal", "dump", "--follow", first, "--type", "Nope")
     run(lockstep, "journal", "dump", first, "1..2", "--type", "Transfer")
     fails(2, ["takes TYPE or TYPE/KEY"], lockstep, "journal", "dump", first, "--actor", "bank.Branch/3.accounts")
-    fails(2, ["needs actor code"], lockstep, "journal", "cut", first, "9000..end", "--new-snapshot", "-o", "cut")
+    fails(5, ["came with the data"], lockstep, "journal", "cut", first, "9000..end", "--new-snapshot", "-o", "cut")
     assert not os.path.exists("cut")
     for command in ("replay", "profile"), ("state", "export", "--requests"):
         fails(2, ["--from must not be later"], bank, *command, "--data", first, "--from", str(last), "--to", "100")
@@ -759,7 +770,7 @@ def test_invalid_data_directories(work):
     serve_fails(3, [partial, "interrupted"], bank, partial)
     fails(2, [a_file, "specify a directory"], lockstep, "doctor", "--data", a_file)
     fails(7, [missing, "No such file"], lockstep, "restore", missing, "--data", work + "/restored")
-    fails(2, [empty, "*.snp"], lockstep, "restore", empty, "--data", work + "/restored")
+    fails(2, [empty, "contains no journal"], lockstep, "restore", empty, "--data", work + "/restored")
     fails(3, [a_file, "invalid file size"], lockstep, "restore", a_file, "--data", empty)
     assert not os.path.exists(work + "/restored") and os.listdir(empty) == []
     fails(7, ["/nonexistent"], lockstep, "info", "/nonexistent/journal")

@@ -11,7 +11,7 @@ import pytest
 from gdb_script import check
 from node import Redis, run
 from programs import inspected as builds, poison, root
-from support import fails, flip_bit, serve, with_resp
+from support import fails, flip_bit, serve, with_resp, without_executables
 
 source = (root / "tests/programs/inspected/inspected.cpp").read_text()
 long_key = "longer than twelve bytes"
@@ -56,7 +56,7 @@ def test_navigate_and_print(program, data):
         ("lockstep previous", long_key),  # The previous handler call ran before the snapshot was taken.
         ("lockstep goto end", "inspected.Erase...Store::on...inspected.cpp"),
         ("print m", '= inspected.Erase {"key": "a"}'),
-        ("lockstep next", "the journal ends...inspected.Erase"),
+        ("lockstep next", "the journal of this release ends...inspected.Erase"),
         ("lockstep goto 999999", "available positions"),
         ("lockstep state sum", "total, price"),
     )
@@ -125,7 +125,7 @@ def test_report_errors(work, data):
     fails(7, ["apt install gdb"], builds[0], *command, "--gdb", "/nonexistent")
     fails(7, ["Python support"], builds[0], *command, "--gdb", "false")
     fails(2, ["total, price"], builds[0], *command, "--watch", "store/1.sum")
-    fails(4, ["adder"], poison, *command)
+    fails(4, ["adder"], poison, "replay", "gdb", "--data", without_executables(data))
     run("strip", "--strip-debug", "-o", stripped, builds[0])
     fails(5, ["no debug information"], stripped, *command)
 

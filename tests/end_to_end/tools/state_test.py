@@ -10,7 +10,18 @@ import pytest
 
 from node import Process, Redis, run, wait_until
 from programs import bank, lockstep, poison
-from support import contents, fails, flip_bit, journal_records, load, run_json, send_request, serve, with_resp
+from support import (
+    contents,
+    fails,
+    flip_bit,
+    journal_records,
+    load,
+    run_json,
+    send_request,
+    serve,
+    with_resp,
+    without_executables,
+)
 
 forging_value = -661  # See poison/poison.cpp.
 
@@ -86,9 +97,10 @@ def test_errors_say_what_is_available(data):
     ):
         fails(2, [phrase], bank, "state", "show", path, "--data", data)
     fails(2, ["neither"], bank, "state", "diff", "50", "60", "bank.Branch/3.accounts[4]", "--data", data)
-    fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
+    bare = without_executables(data)
+    fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", bare, "--at", "50")
     fails(2, ["same file or directory"], bank, "state", "diff", data, data + "/.")
-    fails(4, ["different application"], poison, "state", "show", "--data", data, "--at", "50")
+    fails(4, ["different application"], poison, "state", "show", "--data", bare, "--at", "50")
     fails(2, ["KEY is a number"], bank, "replay", "blame", "bank.Branch/three", "--data", data)
     fails(2, ["is empty"], bank, "replay", "blame", "bank.Branch/3", "--from", "60", "--to", "50", "--data", data)
     fails(2, ["are: bank.Branch.postings"], bank, "state", "export", "--events", "bank.Branch.posts", "--data", data)

@@ -101,6 +101,13 @@ std::string kind_name(RecordKind kind) {
   return {};
 }
 
+bool is_internal_record(RecordKind kind) {
+  using enum RecordKind;
+  constexpr RecordKind kinds[] = {genesis, session_open, session_close, no_op,        membership,
+                                  freeze,  checkpoint,   lookup,        batch_limits, retry};
+  return std::ranges::contains(kinds, kind);
+}
+
 nlohmann::json genesis_fields(const Genesis& genesis) {
   nlohmann::json fields{{"application", fmt::format("{:016x}", genesis.application)},
                         {"cluster_seed", genesis.cluster_seed}};
@@ -309,6 +316,7 @@ Result<std::string> RecordPrinter::body_of(const RecordView& record) const {
 
 bool RecordPrinter::matches(const RecordView& record) const {
   const RecordHeader& header = *record.header;
+  if (filter_.hides_internal && is_internal_record(header.kind)) return false;
   if (!filter_.actors.contains(record_target(header))) return false;
   if (!filter_.type.empty() && !type_of(header).contains(filter_.type)) return false;
   if (filter_.principal && (header.actor_type == 0 || record.prefix().principal != filter_.principal)) return false;

@@ -34,6 +34,8 @@ struct RecordFilter {
   /// Names and values of fields at any depth of the message. A value is written as in JSON, but without quotes.
   std::vector<std::pair<std::string, std::string>> fields = {};
   std::function<bool(const RecordView&)> predicate = {};
+  /// Passes only requests, the results of upgrades, skips, breaks and the decisions of operators.
+  bool hides_internal = false;
 };
 
 class RecordPrinter {

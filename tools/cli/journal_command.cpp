@@ -92,6 +92,7 @@ struct JournalDumpOptions : RecordSelection {
   std::string idempotency_key;
   std::uint64_t limit = 0;            ///< Maximum number of records to print; 0 means no limit.
   std::optional<std::uint64_t> last;  ///< Start this many records before the end.
+  bool hides_internal = false;
   bool follow = false;
   bool json = false;
 
@@ -225,7 +226,8 @@ Result<StateSelection> actors_to_dump(Disk& disk, const JournalDumpOptions& opti
 }
 
 Result<RecordFilter> filter_of(Disk& disk, const JournalDumpOptions& options) {
-  RecordFilter filter{.type = options.message_type, .principal = options.principal};
+  RecordFilter filter{
+      .type = options.message_type, .principal = options.principal, .hides_internal = options.hides_internal};
   filter.actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
   for (const std::string& field : options.fields) {
     const std::size_t sign = field.find('=');
@@ -399,6 +401,8 @@ void add_journal_dump(cli::Command parent) {
   command.list("--field", &options->fields, "Print only messages with this NAME=VALUE at any depth; can be repeated");
   command.integer("--principal", &options->principal, "Print only the requests of this principal");
   command.text("--idempotency-key", &options->idempotency_key, "Print only HTTP requests with this Idempotency-Key");
+  command.flag("--hide-internal", &options->hides_internal,
+               "Omit sessions, checkpoints and the other records that nodes write for themselves");
   command.integer("--limit", &options->limit, "Stop after this many messages", 1);
   command.integer(
       "--last", &options->last,

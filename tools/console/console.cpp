@@ -45,6 +45,7 @@ class QueryCommand {
         set(std::string("--") + name, take(name));
       set("--from", take("since"));
       set("--to", take("until"));
+      if (!take("hide-internal").empty()) command_.arguments.emplace_back("--hide-internal");
       if (const std::string range = take("range"); !range.empty()) add_operands({range});
     } else if (query == "sql") {
       add_replay({"state", "sql"});
@@ -58,6 +59,9 @@ class QueryCommand {
       set("--follow-timers", timers);
       add_operands({at});
       use_paused_replay({{"query", query}, {"at", at}, {"timers", timers}, {"max_invocations", max_invocations}});
+    } else if (query == "timers") {
+      add_replay({"replay", "trace", "--max-invocations=1"});
+      add_operands({take("range")});
     } else if (query == "blame") {
       add_replay({"replay", "blame"});
       set("--to", take("to"));

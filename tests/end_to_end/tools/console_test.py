@@ -4,6 +4,7 @@
 import contextlib
 import glob
 import http.client
+import itertools
 import json
 import os
 import re
@@ -176,7 +177,11 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         browser.see(".handlers", "bank.Transfer\t1\t0\t0")
         browser.click(".top a", "Journal")
         browser.see(".records", f"account: {account}")
-        see_outcomes(browser, "reply", "reply")
+        see_outcomes(browser, "success", "success")
+        assert len(browser.texts(".records tbody tr")) == 2
+        browser.click(".switch")
+        browser.see(".records .control", "session_open")
+        see_outcomes(browser, "success", "success")
         browser.see(".records .outcome", "bank.Transferred")
         browser.shot("journal")
         browser.click(".records .type", "bank.Transfer")
@@ -190,9 +195,9 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         browser.shot("actor")
         browser.click(".entries a", "accounts")
         browser.see(".entries .value", "47500")
-        browser.click(".timeline a", "Back")
+        browser.click(".stepper a", "Back")
         browser.see(".entries .changed .value", "50000")
-        browser.click(".timeline a", "Forward")
+        browser.click(".stepper a", "Forward")
         browser.see(".entries .changed", "47500 was 50000")
         browser.shot("state")
         browser.click(".entries .value")
@@ -243,7 +248,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.go("/journal?field=account%3D1000003")
         see_outcomes(browser, "unknown", "refused")  # The older request is too far away for the same replay.
         browser.click(".notice button", "Find all outcomes")
-        see_outcomes(browser, "reply", "refused")
+        see_outcomes(browser, "success", "refused")
         assert ["BadAmount" in each for each in browser.texts(".records .outcome")] == [False, True]
         browser.go("/journal?principal=9")
         browser.see(".empty", "No record from seq 1 to")
@@ -334,7 +339,7 @@ def test_records_appear_as_grids_and_times_as_dates(browser):
         deadline = date_of(placed_ns + 15 * 60 * 10**9)
         open_console(browser, node)
         browser.go("/journal?type=Place")
-        see_outcomes(browser, "reply")
+        see_outcomes(browser, "success")
         assert browser.driver.execute_script("return document.querySelector('.records time').title") == date_of(
             placed_ns
         )
@@ -411,6 +416,68 @@ def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
         node.stop()
         assert not Path(f"/proc/{replay}").exists()
         browser.see(".notice.bad", "")
+
+
+def answer_queries(browser, names, status, output, errors):
+    """Makes the page receive this result of a command for the named queries, until it is loaded again."""
+    browser.driver.execute_script(
+        "const [names, job] = arguments; window.realFetch ??= window.fetch;"
+        "window.fetch = async (path, options) => names.some(name => path.startsWith(`api/${name}?`))"
+        " ? Response.json(job) : realFetch(path, options)",
+        names,
+        {"status": status, "output": output and json.dumps(output) + "\n", "errors": errors},
+    )
+
+
+def test_a_failed_command_is_never_shown_as_an_empty_result(browser):
+    views = {
+        "range": ["timeline", "journal", "failures", "state"],
+        "messages": ["journal", "timeline"],
+        "sql": ["timeline", "journal", "failures", "streams", "sql"],
+        "timers": ["journal"],
+        "trace": ["trace?at=3"],
+        "blame": ["history?path=bank.Branch/3"],
+        "state": ["state"],
+        "manifest": ["streams", "links", "sql"],
+    }
+    with serve(bank, "data") as node:
+        send_request(node, "bank.Branch/3", "bank.Deposit", {"account": 3, "amount": 5})
+        open_console(browser, node)
+        for name, pages in views.items():
+            objects = [{"error": "planted"}, {"verdict": "failed", "error": "planted"}]
+            if name in ("trace", "timers", "blame"):
+                objects.append({"trees": [], "invocations": [], "verification": {"verdict": "failed"}, **objects[0]})
+            results = [(each, "") for each in objects if name not in ("messages", "sql")] + [("", "planted")]
+            for (output, errors), page in itertools.product(results, pages):
+                browser.go("/divergence")
+                browser.see(".empty", "Nothing to compare")
+                answer_queries(browser, [name], 5, output, errors)
+                browser.go("/" + page)
+                browser.see(".notice", "planted")
+                assert not browser.texts(".empty"), (name, page, output)
+        check_page(browser)
+
+
+def test_the_journal_is_paged_without_its_internal_records(browser):
+    with serve(market, "data") as node:
+        for _ in range(60):  # Each request has a session, whose end fires a timer.
+            send_request(node, "market.Player/ann", "market.Enter", {})
+        open_console(browser, node)
+        browser.click(".top a", "Journal")
+        for requests in 50, 10:
+            browser.wait(
+                "each request is followed by its timer",
+                lambda: (
+                    [each == "timer" for each in browser.texts(".records td:first-child")] == [False, True] * requests
+                ),
+            )
+            see_outcomes(browser, *["success"] * requests)
+            if requests == 50:
+                browser.click(".pager a", "Older")
+        browser.shot("timers")
+        browser.click(".firing a", "timer")
+        browser.see(".card .badge", "timer")
+        check_page(browser)
 
 
 def request(address, path, method="GET", **headers):
@@ -509,13 +576,13 @@ def test_a_trace_shows_the_participants_of_a_transaction(browser):
         send_request(node, "market.Player/ann", "market.Pay", {"to": "bob", "fault": "null"}, status=None)
         open_console(browser, node)
         browser.click(".top a", "Journal")
-        see_outcomes(browser, "reply", "reply", "trap")
+        see_outcomes(browser, "success", "success", "trap")
         browser.see(".records .outcome", "null")
         browser.click(".records .type", "Pay")
         browser.see(".tree .tree .badge", "invoked")
         browser.see(".tree .tree .change", "1007")
         browser.click(".top a", "Journal")
-        see_outcomes(browser, "reply", "reply", "trap")
+        see_outcomes(browser, "success", "success", "trap")
         browser.click(".records .type", "Enter")
         browser.see(".card .timer", "at the end of session")
         seq, source = re.search(r"seq (\d+) .*; at (\S+/market.cpp:\d+);", node.wait_log("to see it")).groups()

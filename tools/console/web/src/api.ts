@@ -47,23 +47,38 @@ export function parseExactly(text: string) {
   );
 }
 
-/** Returns a job's result. A nonzero exit status can also mean that states differ or the cluster is unhealthy. */
+/** For each query that prints one object, the member that holds its result. */
+const resultMembers: Record<string, string> = {
+  bisect: "cause",
+  blame: "invocations",
+  cluster: "members",
+  hashes: "checkpoints",
+  manifest: "properties",
+  range: "positions",
+  state: "entries",
+  timers: "trees",
+  trace: "trees",
+};
+
+/**
+ * Returns a job's result. A nonzero exit status can also mean that states differ, that the cluster is unhealthy, or that
+ * the result is partial. Throws if the command has failed without any result.
+ */
 function resultOf(query: string, { status, output, errors }: Job) {
-  const failure = () =>
-    new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
+  const remarks = errors.trim().replace(/^(lockstep|note): /gm, "");
+  const failure = remarks || `the command ended with status ${status}, and gave no reason`;
   if (query === "messages" || query === "sql") {
-    // Status 5 means that a replay could not be checked against the node's hashes.
-    if (status !== 0 && status !== 5 && !output) throw failure();
-    const remarks = errors.trim().replace(/^(lockstep|note): /gm, "");
-    return {
-      rows: output.split("\n").filter(Boolean).map(parseExactly),
-      warning: status === 0 ? "" : remarks,
-      note: status === 0 ? remarks : "",
-    };
+    const rows = output.split("\n").slice(0, -1).map(parseExactly); // A killed command can leave a part of a line.
+    if (status === 0) return { rows, warning: "", note: remarks };
+    if (rows.length === 0) throw new Error(failure);
+    return { rows, warning: failure, note: "" };
   }
-  if (!output.endsWith("}\n")) throw failure();
+
+  if (!output.endsWith("}\n")) throw new Error(failure);
   const result = parseExactly(output);
-  if (result.error) throw new Error(result.error);
+  const found = result[resultMembers[query]];
+  if (found?.length > 0 || result.verification) return result;
+  if (result.error || found === undefined) throw new Error(result.error ?? result.reason ?? failure);
   return result;
 }
 
@@ -131,13 +146,16 @@ export function useQuery<T>(query: string, parameters: Parameters | null): Query
 }
 
 /** Returns this node's /status, as it was when the view opened. */
-export function useStatus({ mode }: Info): NodeStatus | undefined {
-  const [status, set] = useState<NodeStatus>();
+export function useStatus({ mode }: Info): { status?: NodeStatus; error?: string } {
+  const [answer, set] = useState({});
   useEffect(() => {
     if (mode !== "offline")
       get("../status")
         .then((response) => response.json())
-        .then(set, () => {});
+        .then(
+          (status) => set({ status }),
+          (error: Error) => set({ error: error.message }),
+        );
   }, []);
-  return status;
+  return answer;
 }

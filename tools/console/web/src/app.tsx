@@ -17,10 +17,12 @@ import { Links } from "./views/links";
 import { Sql } from "./views/sql";
 import { State } from "./views/state";
 import { Streams } from "./views/streams";
+import { Timeline } from "./views/timeline";
 import { Trace } from "./views/trace";
 
 const views = new Map([
   ["cluster", { tab: "cluster", View: Cluster }],
+  ["timeline", { tab: "timeline", View: Timeline }],
   ["journal", { tab: "journal", View: Journal }],
   ["trace", { tab: "journal", View: Trace }],
   ["state", { tab: "state", View: State }],
@@ -52,8 +54,20 @@ function SignIn() {
 }
 
 function Boundary({ children }: { children: ComponentChildren }) {
-  const [error] = useErrorBoundary();
-  return <>{error ? <Notice kind="bad">The console cannot show this result: {String(error)}</Notice> : children}</>;
+  const [error, reset] = useErrorBoundary((caught) => console.error(caught));
+  useEffect(() => {
+    if (error) reset();
+  }, [location.hash]);
+  if (!error) return <>{children}</>;
+  return (
+    <Notice kind="bad">
+      <span>
+        The console cannot show this result, because it has an unexpected form. Reload the page if the node was
+        upgraded, or use the command line.
+      </span>
+      <button onClick={reset}>Try again</button>
+    </Notice>
+  );
 }
 
 /** Shows what a link from elsewhere would run, and waits for a click. */
@@ -103,11 +117,13 @@ function App() {
           lockstep
         </a>
         <nav>
-          {["cluster", "failures", "journal", "state", "streams", "links", "sql", "divergence"].map((tab) => (
-            <a href={tabLink(tab)} aria-current={view?.tab === tab}>
-              {title(tab)}
-            </a>
-          ))}
+          {["cluster", "timeline", "failures", "journal", "state", "streams", "links", "sql", "divergence"].map(
+            (tab) => (
+              <a href={tabLink(tab)} aria-current={view?.tab === tab}>
+                {title(tab)}
+              </a>
+            ),
+          )}
         </nav>
         {info && (
           <span class="note" title={info.data}>

@@ -4,8 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { type Query, parseExactly } from "./api";
 import { link } from "./route";
-import { Table, numeric } from "./table";
-import type { Change, Exact, JournalRecord, Manifest, Message, Verification } from "./types";
+import type { Change, Exact, Manifest, Message } from "./types";
 
 export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
 export const plural = (n: number, noun: string, ending = "s") => `${count(n)} ${noun}${n === 1 ? "" : ending}`;
@@ -27,10 +26,16 @@ export const Time = ({ time }: { time: string }) => (
 );
 
 /** Converts nanoseconds since 1970 to the form in which the commands print a timestamp. */
-function timestamp(time_ns: Exact): string {
+export function timestamp(time_ns: Exact): string {
   const ns = BigInt(valueText(time_ns)),
     second = 1_000_000_000n;
   return new Date(Number(ns / second) * 1000).toISOString().replace("000Z", `${String(ns % second).padStart(9, "0")}Z`);
+}
+
+/** Returns the milliseconds since 1970 of a time that a user has typed, or NaN. The default zone is UTC. */
+export function parseTime(text = ""): number {
+  if (!/^\d{4}-\d\d-\d\d/.test(text)) return NaN;
+  return Date.parse(text.replace(" ", "T") + (/:.*\d$/.test(text) && !/[+-]\d\d:\d\d$/.test(text) ? "Z" : ""));
 }
 
 /** Formats a value on one line, without quotes around field names. */
@@ -153,24 +158,16 @@ export const Empty = ({ title, children }: { title: string; children?: Component
   </div>
 );
 
-export function Verified({ verification: { verdict, reason = "" } }: { verification: Verification }) {
-  if (verdict === "equal")
-    return (
-      <p class="note">
-        <span class="check">✓</span> This replay matches the hashes that the node recorded.
-      </p>
-    );
-  if (verdict === "incomplete")
-    return <p class="note">This replay could not be checked against the node's hashes: {reason}.</p>;
-  return (
-    <Notice kind="bad">
-      <b>This replay differs from what the node computed.</b> {sentence(reason)}
+/** Shows what a command wrote to stderr when it failed after printing rows. */
+export const Warning = ({ text }: { text: string }) =>
+  text ? (
+    <Notice kind="warning">
+      <span class="error">{text}</span>
     </Notice>
-  );
-}
+  ) : null;
 
 /** `target` is the sequence number at which a replay ends, if the view knows it. */
-function Loading({ query, target }: { query: Query<unknown>; target?: number }) {
+export function Loading({ query, target }: { query: Query<unknown>; target?: number }) {
   const [tenths, setTenths] = useState(0);
   useEffect(() => {
     const timer = setInterval(() => setTenths((n) => n + 1), 100);
@@ -198,6 +195,20 @@ function Loading({ query, target }: { query: Query<unknown>; target?: number }) 
   );
 }
 
+/** Shows why a query has no result, if it has failed or was cancelled. `subject` names what is therefore unknown. */
+export function Failure({ query, subject }: { query: Query<unknown>; subject?: string }) {
+  if (query.state !== "failed" && query.state !== "cancelled") return null;
+  return (
+    <Notice kind={query.state === "failed" ? "bad" : ""}>
+      <span class="error">
+        {subject && <b>{subject} are unknown. </b>}
+        {query.error ?? "Cancelled."}
+      </span>
+      <button onClick={query.retry}>Try again</button>
+    </Notice>
+  );
+}
+
 /** Shows a query's progress, error or result. The previous result stays visible, but dimmed, while the next one loads. */
 export function Result<T>({
   query,
@@ -208,22 +219,10 @@ export function Result<T>({
   target?: number;
   children: (data: T) => ComponentChildren;
 }) {
-  const retry = <button onClick={query.retry}>Try again</button>;
   return (
     <section aria-busy={query.state === "loading"}>
       {query.state === "loading" && <Loading query={query} target={target} />}
-      {query.state === "failed" && (
-        <Notice kind="bad">
-          <span class="error">{query.error}</span>
-          {retry}
-        </Notice>
-      )}
-      {query.state === "cancelled" && (
-        <Notice>
-          <span>Cancelled.</span>
-          {retry}
-        </Notice>
-      )}
+      <Failure query={query} />
       {query.data !== undefined && <div class="result">{children(query.data)}</div>}
     </section>
   );
@@ -314,71 +313,4 @@ export function namesIn(manifest: Manifest | undefined, pattern: RegExp): string
     pattern.exec(`${key} = ${value}`)?.slice(1).join("."),
   );
   return [...new Set(names)].filter((name) => name !== undefined);
-}
-
-/** Replaces the time in a control record with a date. */
-function controlFields({ type, body }: JournalRecord): Exact {
-  if (type !== "session_close" || typeof body !== "object") return body;
-  const { last_activity_ns, ...others } = body as { last_activity_ns: Exact };
-  return last_activity_ns === 0 ? others : { ...others, last_activity: timestamp(last_activity_ns) };
-}
-
-/** `outcomeOf` adds a column with the outcome of each request. */
-export function RecordTable({
-  records,
-  marked,
-  outcomeOf,
-}: {
-  records: JournalRecord[];
-  marked?: number;
-  outcomeOf?: (seq: number) => ComponentChildren;
-}) {
-  const width = outcomeOf ? "half" : "wide";
-  const columns = [numeric("Seq"), "Time (UTC)", "Actor", "Type", { title: "Fields", class: width }];
-  if (outcomeOf) columns.push({ title: "Outcome", class: "half" });
-  return (
-    <Table class="records" columns={columns}>
-      {records.map((record) => {
-        const { seq, time_ns, actor_type, key, principal, type, body } = record;
-        const actor = actor_type && actorName(actor_type, key);
-        return (
-          <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
-            <td class="number">
-              {actor ? (
-                <a href={link("trace", { at: seq })} title="Show what this message caused">
-                  {count(seq)}
-                </a>
-              ) : (
-                count(seq)
-              )}
-            </td>
-            <td class="note">
-              <Time time={timestamp(time_ns)} />
-            </td>
-            <td>
-              {actor && (
-                <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message">
-                  <code>{actor}</code>
-                </a>
-              )}
-            </td>
-            <td>
-              {actor ? (
-                <a href={link("trace", { at: seq })}>
-                  <code class="type">{type}</code>
-                </a>
-              ) : (
-                <code>{type}</code>
-              )}
-            </td>
-            <td class={width}>
-              <Value value={actor ? body : controlFields(record)} />
-              <Principal id={principal} />
-            </td>
-            {outcomeOf && <td class="half outcome">{actor && outcomeOf(seq)}</td>}
-          </tr>
-        );
-      })}
-    </Table>
-  );
 }

@@ -21,9 +21,19 @@ export interface Position {
   ends_batch: boolean;
   invocation?: string;
 }
+export interface HistoryEvent {
+  kind: "release" | "break" | "skip" | "gap";
+  first_seq: number;
+  last_seq: number;
+  time?: string;
+  text: string;
+  release?: number;
+  invocation?: string;
+}
 export interface Range {
   positions: { first: Position; last: Position; snapshots: Position[] };
-  releases: { release: number; activated_seq?: number; activated_time?: string }[];
+  /** Oldest first. */
+  events: HistoryEvent[];
 }
 export interface Manifest {
   properties: Record<string, string>;
@@ -35,8 +45,16 @@ export interface Rows<T> {
   note: string;
 }
 export interface Verification {
-  verdict: "equal" | "diverged" | "incomplete";
+  verdict: "equal" | "diverged" | "incomplete" | "failed";
   reason?: string;
+  /** The breaks in which the result lies. `told` has the replies that clients got, as far as they are recorded. */
+  breaks?: { equal_seq: number; text: string; told?: { seq: number; reply: string }[] }[];
+  left_out?: { first_seq: number; last_seq: number; reason: string }[];
+}
+/** The result of a replay. It has an `error` if only a part of the replay succeeded. */
+export interface Replay {
+  verification?: Verification;
+  error?: string;
 }
 
 /** A row of docs/reference/faults.md#conditions that holds. `alert` is empty if the condition raises none. */
@@ -93,6 +111,7 @@ export interface HashList {
 
 export interface JournalRecord {
   seq: number;
+  batch: number;
   time_ns: Exact;
   actor_type: string | null;
   key: Exact | string;
@@ -107,6 +126,8 @@ export interface RequestOutcome {
   outcome: string;
   reply_type: string | null;
   reply: string | null;
+  /** Null outside a break. Inside one, the reply that the client got, or "unknown". */
+  told: string | null;
 }
 
 export interface Message {
@@ -145,15 +166,13 @@ export interface Invocation {
   created?: boolean;
   stopped?: boolean;
 }
-export interface Trace {
-  trees: { invocations: Invocation[]; pending: number; truncated: boolean }[];
+export interface Trace extends Replay {
+  trees?: { invocations: Invocation[]; pending: number; truncated: boolean }[];
   note?: string;
-  verification: Verification;
 }
-export interface Blame {
-  invocations: Invocation[];
-  to: Position;
-  verification: Verification;
+export interface Blame extends Replay {
+  invocations?: Invocation[];
+  to?: Position;
 }
 
 export interface StatePage {

@@ -51,7 +51,10 @@ function Members({ status, info }: { status: ClusterStatus; info: Info }) {
   );
 }
 
+const NoMetrics = () => <p class="alarm">Unknown, because neither this node nor a leader has reported its metrics.</p>;
+
 function Actors({ metrics }: { metrics: Metrics | undefined }) {
+  if (!metrics) return <NoMetrics />;
   const of = (name: string, type: string) => samples(metrics, name).get(type);
   const traps = [...samples(metrics, "lockstep_traps_total")].filter(([, total]) => total > 0);
   return (
@@ -98,6 +101,7 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
 
 /** Lists the handlers that have run or are slow, with the busiest first. */
 function Handlers({ metrics }: { metrics: Metrics | undefined }) {
+  if (!metrics) return <NoMetrics />;
   const rows = [...samples(metrics, "lockstep_handler_invocations_total")]
     .map(([key, invocations]) => ({
       key,
@@ -138,26 +142,11 @@ function Handlers({ metrics }: { metrics: Metrics | undefined }) {
   );
 }
 
-function Releases({ releases }: Range) {
-  return (
-    <ul class="events releases">
-      {releases.toReversed().map(({ release, activated_seq, activated_time }) => (
-        <li>
-          Release {release}
-          {activated_seq && (
-            <>
-              {" "}
-              since <a href={link("journal", { from: activated_seq })}>seq {count(activated_seq)}</a>{" "}
-              <span class="note">
-                <Time time={activated_time!} /> UTC
-              </span>
-            </>
-          )}
-        </li>
-      ))}
-    </ul>
-  );
-}
+const TimelineLink = () => (
+  <p class="note">
+    The <a href={link("timeline")}>timeline</a> shows the releases, breaks, skips and gaps of the journal.
+  </p>
+);
 
 function BackupsAndReleases({
   status,
@@ -169,12 +158,7 @@ function BackupsAndReleases({
   info: Info;
 }) {
   const of = (node: number, name: string) => samples(metrics.get(node), name).get("");
-  const range = useQuery<Range>("range", {}),
-    release = of(info.node, "lockstep_release");
-  useEffect(() => {
-    if (range.data) range.retry();
-  }, [release]);
-  const upgrade = useStatus(info)?.upgrade;
+  const upgrade = useStatus(info).status?.upgrade;
   const members = status.members.filter(({ node }) => metrics.has(node));
   return (
     <>
@@ -204,7 +188,7 @@ function BackupsAndReleases({
           );
         })}
       </Table>
-      {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && (
+      {members.length > 0 && members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && (
         <p class="note">
           No backup is running. <code>lockstep backup</code> starts one.
         </p>
@@ -214,7 +198,7 @@ function BackupsAndReleases({
           The latest upgrade is {upgrade.phase}. {upgrade.reason && sentence(upgrade.reason)}
         </p>
       )}
-      {range.data && range.data.releases.some(({ activated_seq }) => activated_seq) && <Releases {...range.data} />}
+      <TimelineLink />
     </>
   );
 }
@@ -363,12 +347,7 @@ function Directories() {
           )
         }
       </Result>
-      {range.data && (
-        <>
-          <h2>Releases</h2>
-          <Releases {...range.data} />
-        </>
-      )}
+      <TimelineLink />
       <h2>Checkpoint hashes</h2>
       <Result query={hashes}>
         {(list) => <HashRows list={list} nameOf={(path) => path.split("/").filter(Boolean).pop() ?? path} />}

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 import { parseExactly, useQuery } from "../api";
-import { Empty, MessageText, Notice, RecordTable, Result, count, sentence } from "../components";
+import { Empty, MessageText, Notice, Result, Warning, count, sentence } from "../components";
 import { type Given, link } from "../route";
 import type { Bisection, ClusterStatus, Difference, Info, JournalRecord, Replica, Rows } from "../types";
+import { RecordTable } from "./records";
 
 const shortPath = (path: string) => path.split("/").slice(-2).join("/");
 
@@ -83,7 +84,14 @@ function Neighbours({ seq }: { seq: number }) {
   return (
     <>
       <h2>The journal around message {count(seq)}</h2>
-      <Result query={query}>{({ rows: records }) => <RecordTable records={records} marked={seq} />}</Result>
+      <Result query={query}>
+        {({ rows, warning }) => (
+          <>
+            <Warning text={warning} />
+            <RecordTable records={rows} marked={seq} />
+          </>
+        )}
+      </Result>
     </>
   );
 }

@@ -3,7 +3,8 @@ import { useQuery, useStatus } from "../api";
 import { Field, Form, JsonCell, Notice, Principal, Result, Suggestions, Time, actorName, count } from "../components";
 import { type Given, go, link } from "../route";
 import { Table, numeric, wide } from "../table";
-import type { Exact, Info, JournalRecord, Manifest, RequestOutcome, Rows } from "../types";
+import type { Exact, Info, Manifest, Range, RequestOutcome } from "../types";
+import { seqsText } from "../verification";
 import { Outcome, failures } from "./outcomes";
 import { Search, sqlText } from "./search";
 
@@ -17,7 +18,7 @@ interface FailedRequest extends RequestOutcome {
 }
 
 function StuckCalls({ info }: { info: Info }) {
-  const status = useStatus(info);
+  const { status, error } = useStatus(info);
   const { count: total = 0, first = [] } = status?.stuck_calls ?? {};
   if (info.mode === "offline")
     return (
@@ -27,6 +28,7 @@ function StuckCalls({ info }: { info: Info }) {
         </a>
       </p>
     );
+  if (error) return <Notice kind="bad">{error}</Notice>;
   if (total === 0) return <p class="note">{status ? "No call, timer or upgrade is stuck." : "Asking the node."}</p>;
   return (
     <>
@@ -58,28 +60,28 @@ function StuckCalls({ info }: { info: Info }) {
 }
 
 function Skips() {
-  const query = useQuery<Rows<JournalRecord>>("messages", { type: "skip", last: 50 });
+  const maxSkips = 50;
   return (
-    <Result query={query}>
-      {({ rows }) => {
-        const skips = rows.filter(({ type }) => type === "skip").toReversed();
+    <Result query={useQuery<Range>("range", {})}>
+      {({ events }) => {
+        const skips = events
+          .filter(({ kind }) => kind === "skip")
+          .slice(-maxSkips)
+          .toReversed();
         return skips.length === 0 ? (
           <p class="note">The journal has no skipped handler call.</p>
         ) : (
           <Table class="skips" columns={[numeric("Seq"), wide("Skipped handler call")]}>
-            {skips.map(({ seq, body }) => {
-              const { invocation } = body as { invocation: string };
-              return (
-                <tr key={seq}>
-                  <td class="number">{count(seq)}</td>
-                  <td class="wide">
-                    <a href={link("trace", { at: invocation })}>
-                      <code>{invocation}</code>
-                    </a>
-                  </td>
-                </tr>
-              );
-            })}
+            {skips.map((skip) => (
+              <tr>
+                <td class="number">{seqsText(skip)}</td>
+                <td class="wide">
+                  <a href={link("trace", { at: skip.invocation })}>
+                    <code>{skip.invocation}</code>
+                  </a>
+                </td>
+              </tr>
+            ))}
           </Table>
         );
       }}
@@ -90,7 +92,7 @@ function Skips() {
 /** Lists what has gone wrong: stuck handlers, skipped handler calls and failed requests. */
 export function Failures({ info, given: { actor, text, to, skip } }: { info: Info; given: Given }) {
   const manifest = useQuery<Manifest>("manifest", {}).data;
-  const halted = useStatus(info)?.halted;
+  const halted = useStatus(info).status?.halted;
   const conditions = [
     `outcome in (${failures.map(sqlText).join(", ")})`,
     actor && `${sqlText(actor)} in (actor_type, actor_type || '/' || actor)`,

@@ -17,19 +17,23 @@ function shownHash(column: Column, hashes: Checkpoint) {
 /** Shows one row of checkpoint hashes for each replica. */
 export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: string) => string }) {
   const { checkpoints, sources, first_different_batch: different } = list;
+  const failed = sources.filter(({ error }) => error && !error.startsWith("no checkpoint yet"));
+  if (checkpoints.length === 0 && failed.length > 0)
+    return (
+      <>
+        {failed.map(({ name, error }) => (
+          <Notice kind="bad">
+            <span class="error">
+              <b>The hashes of {nameOf(name)} are unknown.</b> {error}
+            </span>
+          </Notice>
+        ))}
+      </>
+    );
   if (checkpoints.length === 0)
     return (
       <Empty title="No checkpoint hashes">
         <p>By default, a node hashes its state after every 1,024 records.</p>
-        {sources.map(
-          ({ name, error }) =>
-            error &&
-            !error.startsWith("no checkpoint yet") && (
-              <p class="alarm">
-                {nameOf(name)}: {error}
-              </p>
-            ),
-        )}
       </Empty>
     );
   // A node lists only its recent checkpoints, so the divergence may have begun earlier.

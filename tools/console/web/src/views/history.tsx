@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { ChangeText, Empty, MessageText, Result, Step, Time, Verified, count } from "../components";
+import { ChangeText, Empty, MessageText, Result, Step, Time, count } from "../components";
 import { type Given, link } from "../route";
 import { Table, numeric } from "../table";
 import type { Blame, Invocation } from "../types";
+import { Verified, isWhole } from "../verification";
 import { Breadcrumbs } from "./state";
 
 const pageSize = 25;
@@ -57,35 +58,35 @@ export function History({ given: { path = "", to } }: { given: Given }) {
     <>
       <Breadcrumbs path={path} at={to} />
       <Result query={query}>
-        {({ invocations, to: end, verification }) => {
+        {({ invocations = [], to: end, ...replay }) => {
           const newestFirst = invocations.toReversed();
           return (
-            <>
+            <Verified replay={replay}>
               <nav class="toolbar pager">
                 <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>
                   ← Older
                 </Step>
                 <Step href={to && link("history", { path })}>Newest</Step>
-                <span class="note">
-                  Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest
-                  first
-                </span>
+                {end && (
+                  <span class="note">
+                    Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`},
+                    newest first
+                  </span>
+                )}
               </nav>
-              {invocations.length === 0 ? (
+              {invocations.length === 0 && isWhole(replay) && (
                 <Empty title="No changes found">
-                  {verification.verdict === "equal" && (
-                    <p>No handler changed this value in the part of the journal that the node has kept.</p>
-                  )}
+                  <p>No handler changed this value in the part of the journal that the node has kept.</p>
                 </Empty>
-              ) : (
+              )}
+              {invocations.length > 0 && (
                 <Table class="history" columns={[numeric("Seq"), "Time (UTC)", "Change", "Message"]}>
                   {newestFirst.slice(0, pageSize).map((invocation) => (
                     <Row key={invocation.id} path={path} invocation={invocation} />
                   ))}
                 </Table>
               )}
-              <Verified verification={verification} />
-            </>
+            </Verified>
           );
         }}
       </Result>

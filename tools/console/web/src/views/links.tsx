@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 import { parseExactly, useQuery } from "../api";
-import { Empty, MessageText, Result, Time, actorName, count, namesIn, sentence } from "../components";
+import { Empty, MessageText, Result, Time, Warning, actorName, count, namesIn, sentence } from "../components";
 import { link } from "../route";
 import { Table, numeric, wide } from "../table";
-import type { Manifest } from "../types";
+import type { Manifest, Rows } from "../types";
 
 const linkType = "lockstep.GroupLink",
   listedCalls = 20;
@@ -111,17 +111,18 @@ function Tables({ rows }: { rows: Row[] }) {
 }
 
 function LinkList() {
-  const query = useQuery<{ rows: Row[]; warning: string }>("sql", { query: select });
+  const query = useQuery<Rows<Row>>("sql", { query: select });
   return (
     <>
       <div class="toolbar">
         <button onClick={query.retry}>Latest</button>
       </div>
       <Result query={query}>
-        {({ rows, warning }) => (
+        {({ rows, warning, note }) => (
           <>
+            <Warning text={warning} />
             <Tables rows={rows} />
-            {warning && <p class="note">{sentence(warning)}</p>}
+            {note && <p class="note">{sentence(note)}</p>}
           </>
         )}
       </Result>

@@ -1,55 +1,68 @@
 // SPDX-License-Identifier: Apache-2.0
 // The journal holds no replies. The outcome of a request comes from a replay, through `state sql --requests`.
 import { useEffect, useState } from "preact/hooks";
-import { useQuery } from "../api";
-import { JsonCell, Notice, RecordTable, Result, count, sentence } from "../components";
-import type { JournalRecord, Range, RequestOutcome, Rows } from "../types";
+import { type Query, useQuery } from "../api";
+import { Code, Failure, JsonCell, Loading, Notice, Warning, count, sentence } from "../components";
+import type { Range, RequestOutcome, Rows } from "../types";
 
-// A reply is not green, because an application can also reject a request with a reply.
-const outcomes: Record<string, { tint: "accent" | "warning" | "bad" | ""; meaning: string }> = {
-  reply: { tint: "accent", meaning: "The request got this reply." },
-  refused: { tint: "warning", meaning: "The handler refused the request." },
-  trap: { tint: "bad", meaning: "The handler failed, and its changes were undone." },
-  incomplete: { tint: "bad", meaning: "The first handler succeeded, but a later one failed." },
-  stuck: { tint: "bad", meaning: "A call that this request started got stuck." },
-  rejected: { tint: "bad", meaning: "The request did not run." },
-  no_reply: { tint: "", meaning: "No handler replied to the request." },
-  retry: { tint: "", meaning: "This record repeats an earlier request, and did not run." },
-  pending: { tint: "", meaning: "The journal ends before the request has an outcome." },
-};
+const outcomes: Record<string, { label?: string; tint: "good" | "warning" | "bad" | "unknown" | ""; meaning: string }> =
+  {
+    reply: { label: "success", tint: "good", meaning: "The request took effect, with this reply." },
+    no_reply: { label: "success", tint: "good", meaning: "The request took effect. Its handlers sent no reply." },
+    refused: { tint: "warning", meaning: "The handler refused the request." },
+    trap: { tint: "bad", meaning: "The handler failed, and its changes were undone." },
+    incomplete: { tint: "bad", meaning: "The first handler succeeded, but a later one failed." },
+    stuck: { tint: "bad", meaning: "A call that this request started got stuck." },
+    rejected: { tint: "bad", meaning: "The request did not run." },
+    retry: { tint: "", meaning: "This record repeats an earlier request, and did not run." },
+    pending: { tint: "", meaning: "The journal ends before the request has an outcome." },
+    unknown: { tint: "unknown", meaning: "This request could not be replayed." },
+  };
 
 export const failures = Object.keys(outcomes).filter((name) => ["warning", "bad"].includes(outcomes[name].tint));
 
-export const Outcome = ({ outcome, reply_type, reply }: Omit<RequestOutcome, "seq">) => (
+/** The outcomes of a request in which a handler trapped. */
+export const trapOutcomes = ["trap", "incomplete", "stuck"];
+
+export const Outcome = ({ outcome, reply_type, reply, told }: Omit<RequestOutcome, "seq">) => (
   <>
     <span class={`badge ${outcomes[outcome]?.tint ?? ""}`} title={outcomes[outcome]?.meaning}>
-      {outcome}
+      {outcomes[outcome]?.label ?? outcome}
     </span>{" "}
     <code class="type">{reply_type}</code> <JsonCell text={reply} />
+    {told && (
+      <div class="told">
+        <b>Inside a break.</b>{" "}
+        {told === "unknown" ? (
+          "No record shows what the client was told."
+        ) : (
+          <>
+            The client was told <Code text={told} />
+          </>
+        )}
+      </div>
+    )}
   </>
 );
 
 const maxReplayedRecords = 50_000;
 
-/** Divides requests into groups, newest first. One query covers each: it is short, and stays within one release. */
-function groupsOf(seqs: number[], { positions, releases }: Range): number[][] {
+/** Divides requests into groups, newest first. One query covers each with a short replay. */
+function groupsOf(seqs: number[], { positions }: Range): number[][] {
   const groups: number[][] = [];
   for (const seq of seqs.filter((each) => each > positions.first.seq).toReversed()) {
     const newest = groups.at(-1)?.[0] ?? Infinity;
-    const spansReleases = releases.some(({ activated_seq = 0 }) => seq < activated_seq && activated_seq < newest);
-    if (newest - seq >= maxReplayedRecords || spansReleases) groups.push([]);
+    if (groups.length === 0 || newest - seq >= maxReplayedRecords) groups.push([]);
     groups.at(-1)!.push(seq);
   }
   return groups;
 }
 
 /**
- * Shows records at once, and adds the outcomes of their requests when a replay has found them. A filter can select
- * requests from all over the journal, so only the newest group is replayed without a click.
+ * Finds the outcomes of requests. A filter can select requests from all over the journal, so only the newest group is
+ * replayed without a click. Returns the cell of a request, and the notices and the progress that belong around the table.
  */
-export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
-  const seqs = records.filter(({ actor_type }) => actor_type).map(({ seq }) => seq);
-  const range = useQuery<Range>("range", seqs.length > 0 ? {} : null);
+export function useOutcomes(seqs: number[], range: Query<Range>) {
   const groups = range.data ? groupsOf(seqs, range.data) : [];
   const [results, setResults] = useState<Rows<RequestOutcome>[]>([]);
   const [wantsAll, setWantsAll] = useState(false);
@@ -62,7 +75,7 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
           requests: "yes",
           from: group.at(-1),
           to: group[0],
-          query: `select seq, outcome, reply_type, reply from requests where seq in (${group})`,
+          query: `select seq, outcome, reply_type, reply, told from requests where seq in (${group})`,
         },
   );
   useEffect(() => {
@@ -71,12 +84,11 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
 
   const known = new Map(results.flatMap(({ rows }) => rows).map((row) => [row.seq, row]));
   const remaining = groups.slice(results.length).flat();
-  const current = range.data ? group && query : seqs.length > 0 ? range : undefined;
-  const hasStopped = current?.state === "failed" || current?.state === "cancelled";
+  const isReplaying = range.state === "loading" || (group && (query.state === "loading" || query.state === "done"));
   const outcomeOf = (seq: number) => {
     if (known.has(seq)) return <Outcome {...known.get(seq)!} />;
     const isPruned = range.data && seq <= range.data.positions.first.seq;
-    if (!isPruned && current && !hasStopped && (!group || wantsAll || group.includes(seq)))
+    if (!isPruned && isReplaying && (!group || wantsAll || group.includes(seq)))
       return <span class="note">replaying</span>;
     return (
       <span
@@ -92,15 +104,13 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
     );
   };
   const remarks = (field: "warning" | "note") => [...new Set(results.map((result) => result[field]).filter(Boolean))];
-  return (
+  const above = (
     <>
-      {hasStopped && <Result<unknown> query={current}>{() => null}</Result>}
+      {group && <Failure query={query} subject="The outcomes" />}
       {remarks("warning").map((text) => (
-        <Notice kind="warning">
-          <span class="error">{text}</span>
-        </Notice>
+        <Warning text={text} />
       ))}
-      {!current && remaining.length > 0 && (
+      {!group && remaining.length > 0 && (
         <Notice>
           <span>
             These requests are far apart in the journal. The outcomes of {count(remaining.length)} of them need further
@@ -109,17 +119,9 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
           <button onClick={() => setWantsAll(true)}>Find all outcomes</button>
         </Notice>
       )}
-      <RecordTable records={records} outcomeOf={outcomeOf} />
-      {current && !hasStopped && (
-        <div class="footer">
-          <Result<unknown> query={current} target={group?.[0]}>
-            {() => null}
-          </Result>
-        </div>
-      )}
-      {remarks("note").map((text) => (
-        <p class="note">Outcomes: {sentence(text)}</p>
-      ))}
     </>
   );
+  const below = remarks("note").map((text) => <p class="note error">Outcomes: {sentence(text)}</p>);
+  const progress = group && query.state === "loading" && <Loading query={query} target={group[0]} />;
+  return { outcomeOf, above, below, progress };
 }

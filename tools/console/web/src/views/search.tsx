@@ -3,9 +3,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useQuery } from "../api";
-import { Empty, Notice, Result, Step, count } from "../components";
+import { Empty, Result, Step, Warning, count, sentence } from "../components";
 import type { Parameters } from "../route";
 import type { Range, Rows } from "../types";
+import { BreaksAndGaps } from "./events";
 
 const pageSize = 50;
 const firstWindow = 50_000,
@@ -26,7 +27,7 @@ interface SearchProps<T> {
 }
 
 function Windows<T>({
-  range: { positions, releases },
+  range: { positions, events },
   table,
   select,
   page,
@@ -37,9 +38,11 @@ function Windows<T>({
   const oldest = positions.first.seq + 1,
     newest = Math.min(Number(page.to) || Infinity, positions.last.seq),
     skip = Number(page.skip) || 0;
-  const activations = releases.map(({ activated_seq }) => activated_seq ?? 0);
+  // The table of a stream's events cannot span releases.
+  const activations = events
+    .filter(({ kind, first_seq }) => table.events && kind === "release" && first_seq > oldest)
+    .map(({ first_seq }) => first_seq);
   const [{ end, size }, setWindow] = useState({ end: newest, size: skip > 0 ? largestWindow : firstWindow });
-  // A query cannot span releases.
   const to = activations.includes(end) ? end - 1 : end;
   const from = Math.max(oldest, to - size + 1, ...activations.filter((seq) => seq < to).map((seq) => seq + 1));
   // Timers can fire after the last record.
@@ -58,36 +61,34 @@ function Windows<T>({
         <p>This part of the journal is empty.</p>
       </Empty>
     );
+  const isSettled = query.state !== "loading" && !continues;
+  const hasMore = (query.data?.rows.length ?? 0) > pageSize;
   return (
-    <Result query={continues ? { ...query, state: "loading" } : query} target={to}>
-      {({ rows, warning }) => (
-        <>
-          {warning && (
-            <Notice kind="warning">
-              <span class="error">{warning}</span>
-            </Notice>
-          )}
-          <nav class="toolbar pager">
-            <Step
-              href={
-                rows.length > pageSize
-                  ? linkTo({ to, skip: skip + pageSize })
-                  : from > oldest && linkTo({ to: from - 1 })
-              }
-            >
-              ← Older
-            </Step>
-            <Step href={page.to && linkTo({})}>Newest</Step>
-            <span class="note">
-              Searched messages {count(from)} to {count(newest)}
-            </span>
-          </nav>
-          {rows.length > 0
-            ? children(rows.slice(0, pageSize))
-            : query.state === "done" && !continues && <Empty title={nothing} />}
-        </>
-      )}
-    </Result>
+    <>
+      <BreaksAndGaps events={events} first={from} last={newest} />
+      <nav class="toolbar pager">
+        <Step
+          href={
+            isSettled && (hasMore ? linkTo({ to, skip: skip + pageSize }) : from > oldest && linkTo({ to: from - 1 }))
+          }
+        >
+          ← Older
+        </Step>
+        <Step href={page.to && linkTo({})}>Newest</Step>
+        <span class="note">
+          Messages {count(from)} to {count(newest)}
+        </span>
+      </nav>
+      <Result query={continues ? { ...query, state: "loading" } : query} target={to}>
+        {({ rows, warning, note }) => (
+          <>
+            <Warning text={warning} />
+            {rows.length > 0 ? children(rows.slice(0, pageSize)) : isSettled && <Empty title={nothing} />}
+            {note && <p class="note error">{sentence(note)}</p>}
+          </>
+        )}
+      </Result>
+    </>
   );
 }
 

@@ -1,6 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { Code, Empty, Field, Form, Notice, Result, count, namesIn, plural, sentence, valueText } from "../components";
+import {
+  Code,
+  Empty,
+  Failure,
+  Field,
+  Form,
+  Result,
+  Warning,
+  count,
+  namesIn,
+  plural,
+  sentence,
+  valueText,
+} from "../components";
 import { type Given, go, link } from "../route";
 import { Table } from "../table";
 import type { Exact, Manifest, Rows } from "../types";
@@ -11,7 +24,8 @@ const listTables =
 
 /** Runs `state sql`. `source` is empty for the state, "requests", or the name of a stream. Without a query, lists the tables. */
 export function Sql({ given: { query: text, source, at, from, to } }: { given: Given }) {
-  const streams = namesIn(useQuery<Manifest>("manifest", {}).data, /^actor (\S+): stream (\S+) =/);
+  const manifest = useQuery<Manifest>("manifest", {});
+  const streams = namesIn(manifest.data, /^actor (\S+): stream (\S+) =/);
   const position = !source ? { at } : { from, to };
   const table = !source ? {} : source === "requests" ? { requests: "yes" } : { events: source };
   // The list of tables needs no history.
@@ -33,6 +47,7 @@ export function Sql({ given: { query: text, source, at, from, to } }: { given: G
           </a>
         ))}
       </nav>
+      <Failure query={manifest} subject="The streams" />
       <Form
         submit={(values) => {
           go("sql", { source, ...values });
@@ -62,11 +77,7 @@ export function Sql({ given: { query: text, source, at, from, to } }: { given: G
       <Result query={query}>
         {({ rows, warning, note }) => (
           <>
-            {warning && (
-              <Notice kind="warning">
-                <span class="error">{warning}</span>
-              </Notice>
-            )}
+            <Warning text={warning} />
             {rows.length === 0 ? (
               <Empty title="No rows" />
             ) : (

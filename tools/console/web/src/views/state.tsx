@@ -4,12 +4,12 @@ import { useQuery } from "../api";
 import {
   Code,
   Empty,
+  Failure,
   Field,
   Form,
   Result,
   Step,
   Time,
-  Verified,
   bytesText,
   count,
   plural,
@@ -17,6 +17,7 @@ import {
 } from "../components";
 import { type Given, go, link, navigate } from "../route";
 import type { Position, Range, StateEntry, StatePage } from "../types";
+import { Verified } from "../verification";
 
 const pageSize = 50;
 
@@ -44,6 +45,15 @@ const HistoryLink = ({ path, text, at }: { path: string; text: string; at: strin
     <code>{text}</code>
   </a>
 );
+
+const Pending = ({ error }: { error?: string }) =>
+  error ? (
+    <span class="alarm error" role="alert">
+      {error}
+    </span>
+  ) : (
+    <span class="note">Loading</span>
+  );
 
 const indent = (levels: number) => ({ paddingLeft: `${12 + 18 * levels}px` });
 
@@ -82,7 +92,7 @@ function Row({ entry: { name, path, type, size, text, bytes }, at, hasType, dept
         </td>
         <td class="wide">
           {isOpen ? (
-            <span class="note">{error ?? (!parts && "Loading")}</span>
+            !parts && <Pending error={error} />
           ) : path ? (
             <HistoryLink path={path} at={at} text={text.length > 300 ? text.slice(0, 300) + " …" : text} />
           ) : (
@@ -195,7 +205,7 @@ function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
                 </tbody>
               </table>
             ) : (
-              <span class="note">{error ?? "Loading"}</span>
+              <Pending error={error} />
             )}
           </td>
         </tr>
@@ -349,7 +359,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
         <Field label="Position" name="at" value={at} placeholder="end, seq, time or invocation" size={32} />
         <button class="primary">Show</button>
       </Form>
-      <div class="toolbar timeline">
+      <div class="toolbar stepper">
         <Step href={back} title="Left arrow key">
           ← Back
         </Step>
@@ -376,6 +386,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
           Latest
         </button>
       </div>
+      <Failure query={range} subject="The ends of the journal" />
       <Breadcrumbs path={path} at={position ? current.at : at} />
       <Result query={query} target={seq ?? last}>
         {(page) => {
@@ -385,7 +396,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
             verification,
           } = page.source;
           return (
-            <>
+            <Verified replay={{ verification }}>
               <p class="note position">
                 {batch === 0 ? (
                   "Before the first record"
@@ -407,12 +418,10 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
                   This position is inside a batch, so messages between actors may be in transit.
                 </p>
               )}
-              {verification.verdict === "diverged" && <Verified verification={verification} />}
               <Pager page={page} at={current.at} />
               <Entries page={page} previous={isSamePage ? earlier?.page : undefined} at={current.at} />
               {page.bytes_note && <p class="note">{sentence(page.bytes_note)}</p>}
-              {verification.verdict !== "diverged" && <Verified verification={verification} />}
-            </>
+            </Verified>
           );
         }}
       </Result>

@@ -10,13 +10,13 @@ import {
   Result,
   Step,
   Time,
-  Verified,
   count,
   plural,
   sentence,
 } from "../components";
 import { type Given, link } from "../route";
 import type { Invocation, Timer, Trace as TraceResult } from "../types";
+import { Verified, isWhole } from "../verification";
 
 const maxChanges = 100;
 const maxIndent = 8;
@@ -155,9 +155,9 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
         )}
       </div>
       <Result query={query} target={seq}>
-        {({ trees, note, verification }) => (
-          <>
-            {trees.length === 0 && verification.verdict !== "diverged" && (
+        {({ trees = [], note, ...replay }) => (
+          <Verified replay={replay}>
+            {trees.length === 0 && isWhole(replay) && (
               <Empty title="No handler call found">
                 <p>{note && sentence(note)}</p>
               </Empty>
@@ -185,9 +185,8 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
                 )}
               </>
             ))}
-            {trees.length > 0 && note && <Notice>{sentence(note)}</Notice>}
-            <Verified verification={verification} />
-          </>
+            {(trees.length > 0 || !isWhole(replay)) && note && <Notice>{sentence(note)}</Notice>}
+          </Verified>
         )}
       </Result>
     </>

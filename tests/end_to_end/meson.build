@@ -106,7 +106,7 @@ end_to_end = {
   'tools/client_commands': [bank],
   'tools/client_limits': [bank],
   'tools/command_line': [bank, kv, lockstep],
-  'tools/console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs, regions],
+  'tools/console': [cards, bank, chronicle, kv, lockstep, market, matching_engine, planted_programs, regions],
   'tools/dev': [bank, kv],
   'tools/file_modes': [vault],
   'tools/gdb': [poison, inspected],

@@ -8,15 +8,18 @@ import itertools
 import json
 import os
 import re
+import shutil
 import signal
 from datetime import datetime, timezone
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
+from selenium.webdriver.common.keys import Keys
 
 from browser import Browser
 from cards_cluster import send_event, start, wait_bundle
+from chronicle import Chronicle
 from cluster import Cluster
 from node import Process, Redis, capture, run, wait_until
 from programs import bank, build, cards, kv, lockstep, market, matching_engine, regions
@@ -418,13 +421,13 @@ def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
         browser.see(".notice.bad", "")
 
 
-def answer_queries(browser, names, status, output, errors):
-    """Makes the page receive this result of a command for the named queries, until it is loaded again."""
+def answer_queries(browser, prefix, status, output, errors):
+    """Makes the page receive this result of a command for the queries that start with `prefix`, until it is loaded again."""
     browser.driver.execute_script(
-        "const [names, job] = arguments; window.realFetch ??= window.fetch;"
-        "window.fetch = async (path, options) => names.some(name => path.startsWith(`api/${name}?`))"
+        "const [prefix, job] = arguments; window.realFetch ??= window.fetch;"
+        "window.fetch = async (path, options) => path.startsWith(`api/${prefix}`)"
         " ? Response.json(job) : realFetch(path, options)",
-        names,
+        prefix,
         {"status": status, "output": output and json.dumps(output) + "\n", "errors": errors},
     )
 
@@ -444,14 +447,14 @@ def test_a_failed_command_is_never_shown_as_an_empty_result(browser):
         send_request(node, "bank.Branch/3", "bank.Deposit", {"account": 3, "amount": 5})
         open_console(browser, node)
         for name, pages in views.items():
-            objects = [{"error": "planted"}, {"verdict": "failed", "error": "planted"}]
+            objects = [{"error": "a planted error"}, {"verdict": "failed", "error": "a planted error"}]
             if name in ("trace", "timers", "blame"):
                 objects.append({"trees": [], "invocations": [], "verification": {"verdict": "failed"}, **objects[0]})
             results = [(each, "") for each in objects if name not in ("messages", "sql")] + [("", "planted")]
             for (output, errors), page in itertools.product(results, pages):
                 browser.go("/divergence")
                 browser.see(".empty", "Nothing to compare")
-                answer_queries(browser, [name], 5, output, errors)
+                answer_queries(browser, name + "?", 5, output, errors)
                 browser.go("/" + page)
                 browser.see(".notice", "planted")
                 assert not browser.texts(".empty"), (name, page, output)
@@ -477,7 +480,110 @@ def test_the_journal_is_paged_without_its_internal_records(browser):
         browser.shot("timers")
         browser.click(".firing a", "timer")
         browser.see(".card .badge", "timer")
+
+        answer_queries(browser, "timers?range=start", 4, "", "the result is larger than 8 MiB")
+        browser.go("/journal?from=start")
+        browser.see(".notice", "too many timer firings")
+        assert len(browser.texts(".firing")) < 50 and not browser.texts(".notice.bad")
         check_page(browser)
+
+
+@pytest.fixture(scope="module")
+def history(module_work):
+    os.mkdir(work := f"{module_work}/history")
+    return Chronicle(work)
+
+
+@contextlib.contextmanager
+def offline_console(browser, program, *arguments):
+    with Process(program, "ui", *arguments) as ui:
+        ui.wait("ui prints its address", lambda: ui.output().endswith("\n"))
+        browser.open(ui.output().strip())
+        browser.see(".top", "read-only")
+        yield
+        check_page(browser)
+        ui.stop()
+
+
+def marks(browser, selector):
+    """Returns the description and the left edge of each matching mark of the timeline."""
+    return browser.driver.execute_script(
+        "return [...document.querySelectorAll(arguments[0])].map(e => [e.ariaLabel, e.offsetLeft])",
+        f".timeline {selector}",
+    )
+
+
+def open_timeline(browser):
+    browser.click(".top a", "Timeline")
+    browser.see(".timeline .bar")
+
+
+def test_the_timeline_shows_each_event_and_leads_to_it(browser, history):
+    crashed, trapped = (each for each in history.requests if each.told is None)
+    with offline_console(browser, history.programs[1], history.copies["cut"]):
+        open_timeline(browser)
+        browser.shot("timeline")
+        assert browser.texts(".timeline .release") == ["1", "2", "3", "4"]
+        releases, (skip,), (found_break,) = (marks(browser, kind) for kind in (".release", ".skip", ".break"))
+        edges = [left for _, left in (releases[0], releases[1], found_break, releases[2], releases[3])]
+        assert edges == sorted(set(edges)) and skip[1] < edges[1], (skip, edges)
+        for selector, total in (".bar", len(history.requests)), (".trap", 2):
+            counts = [int(re.search(r": (\d+) ", text)[1]) for text, _ in marks(browser, selector)]
+            assert sum(counts) >= total, counts  # A client may have sent a request again.
+
+        browser.driver.execute_script("document.querySelector('.timeline .release').focus()")
+        browser.driver.switch_to.active_element.send_keys(Keys.ARROW_RIGHT)
+        browser.see(".timeline .description", "Release 2 runs")
+        browser.driver.switch_to.active_element.send_keys(Keys.ENTER)
+        browser.see(".records tbody tr:first-child", "Release 2 replaces release 1")
+        for selector, shown, text in (
+            (".skip", ".records tbody tr", f"amount: {crashed.amount}"),
+            (".break", ".records .told", "no record of what the client was told"),
+            (".trap", ".card .trap", "skipped"),
+            (".bar", ".records tbody tr:first-child", f"amount: {history.requests[0].amount}"),
+        ):
+            open_timeline(browser)
+            browser.click(f".timeline {selector}")
+            browser.see(shown, text)
+
+        browser.go(f"/trace?at={trapped.seq}")
+        browser.see(".card header", "chronicle.Counter/1")
+        browser.go("/history?path=chronicle.Meter/1.total")
+        totals = [str(each.total) for each in reversed(history.requests) if each.told is not None]
+        browser.wait("the history spans all releases", lambda: browser.texts(".history .after") == totals)
+
+
+def test_a_break_shows_what_the_client_was_told(browser, history):
+    (doubted,) = (each for each in history.requests if each.is_in_break)
+    with offline_console(browser, history.programs[1], history.copies["pruned"]):
+        open_timeline(browser)
+        assert len(marks(browser, ".gap")) == 1
+        for page, selector in (
+            ("journal", ".records .told"),
+            (f"trace?at={doubted.seq}", ".in-break"),
+            (f"state?at={doubted.seq}", ".in-break"),
+            ("history?path=chronicle.Meter/1.total", ".in-break"),
+        ):
+            browser.go("/" + page)
+            browser.see(selector, f'was told chronicle.Total {{"total": {doubted.told}}}')
+
+
+def test_views_name_the_part_that_cannot_be_replayed(browser, history):
+    shutil.copytree(history.copies["cut"], "copy", ignore=shutil.ignore_patterns("executable-1", "history.json"))
+    with offline_console(browser, shutil.copy(history.programs[1], os.getcwd()), "copy"):
+        open_timeline(browser)
+        assert marks(browser, "a.unknown") and not marks(browser, ".trap")
+        browser.go("/history?path=chronicle.Meter/1.total")
+        browser.see(".left-out", "executable is missing")
+        browser.see(".history .after", str(history.requests[-1].total))
+        browser.go("/journal")
+        browser.see(".records .outcome", str(history.requests[-1].total))
+        assert browser.texts(".records .outcome > .badge")[0] == "unknown"
+        browser.see(".notice", "Some timer firings are unknown")
+        for page in "failures", f"trace?at={history.requests[0].seq}":
+            browser.go("/" + page)
+            browser.see(".notice", "executable is missing")
+            assert not browser.texts(".empty"), page
 
 
 def request(address, path, method="GET", **headers):

@@ -161,7 +161,7 @@ export const Empty = ({ title, children }: { title: string; children?: Component
 /** Shows what a command wrote to stderr when it failed after printing rows. */
 export const Warning = ({ text }: { text: string }) =>
   text ? (
-    <Notice kind="warning">
+    <Notice kind={/^DIVERGED/m.test(text) ? "bad" : "warning"}>
       <span class="error">{text}</span>
     </Notice>
   ) : null;

@@ -18,8 +18,8 @@ function BreakNotice({ text, told = [] }: NonNullable<Verification["breaks"]>[nu
   return (
     <Notice kind="warning">
       <div class="in-break">
-        <b>Inside a break.</b> {sentence(text)}
-        {told.length === 0 && <div>No record shows what clients were told.</div>}
+        <b>{sentence(text)}</b>
+        {told.length === 0 && <div>This copy has no record of what they were told.</div>}
         {told.slice(0, maxToldReplies).map(({ seq, reply }) => (
           <div>
             The client of <a href={link("trace", { at: seq })}>seq {count(seq)}</a> was told <Code text={reply} />
@@ -81,7 +81,7 @@ export function Verified({ replay, children }: { replay: Replay; children: Compo
           <span class="check">✓</span> This replay matches the hashes that the node recorded.
         </p>
       )}
-      {verdict === "incomplete" && (
+      {verdict === "incomplete" && isWhole(replay) && (
         <p class="note">This replay could not be checked against the node's hashes: {reason}.</p>
       )}
     </>

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { type Query, useQuery } from "../api";
 import { Code, Failure, JsonCell, Loading, Notice, Warning, count, sentence } from "../components";
 import type { Range, RequestOutcome, Rows } from "../types";
+import { withoutBreaks } from "./events";
 
 const outcomes: Record<string, { label?: string; tint: "good" | "warning" | "bad" | "unknown" | ""; meaning: string }> =
   {
@@ -34,7 +35,7 @@ export const Outcome = ({ outcome, reply_type, reply, told }: Omit<RequestOutcom
       <div class="told">
         <b>Inside a break.</b>{" "}
         {told === "unknown" ? (
-          "No record shows what the client was told."
+          "This copy has no record of what the client was told."
         ) : (
           <>
             The client was told <Code text={told} />
@@ -103,7 +104,9 @@ export function useOutcomes(seqs: number[], range: Query<Range>) {
       </span>
     );
   };
-  const remarks = (field: "warning" | "note") => [...new Set(results.map((result) => result[field]).filter(Boolean))];
+  const remarks = (field: "warning" | "note") => [
+    ...new Set(results.map((result) => withoutBreaks(result[field])).filter(Boolean)),
+  ];
   const above = (
     <>
       {group && <Failure query={query} subject="The outcomes" />}

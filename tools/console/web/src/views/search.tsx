@@ -3,10 +3,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useQuery } from "../api";
-import { Empty, Result, Step, Warning, count, sentence } from "../components";
+import { Empty, Result, Step, count } from "../components";
 import type { Parameters } from "../route";
 import type { Range, Rows } from "../types";
-import { BreaksAndGaps } from "./events";
+import { BreaksAndGaps, Remarks } from "./events";
 
 const pageSize = 50;
 const firstWindow = 50_000,
@@ -80,11 +80,10 @@ function Windows<T>({
         </span>
       </nav>
       <Result query={continues ? { ...query, state: "loading" } : query} target={to}>
-        {({ rows, warning, note }) => (
+        {(result) => (
           <>
-            <Warning text={warning} />
-            {rows.length > 0 ? children(rows.slice(0, pageSize)) : isSettled && <Empty title={nothing} />}
-            {note && <p class="note error">{sentence(note)}</p>}
+            <Remarks result={result} />
+            {result.rows.length > 0 ? children(result.rows.slice(0, pageSize)) : isSettled && <Empty title={nothing} />}
           </>
         )}
       </Result>

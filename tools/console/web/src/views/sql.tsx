@@ -103,7 +103,7 @@ export function Sql({ given: { query: text, source, at, from, to } }: { given: G
                 </Table>
               </div>
             )}
-            <p class="note">
+            <p class="note error">
               {rows.length > maxRows && `The first ${count(maxRows)} of `}
               {plural(rows.length, text ? "row" : "table")}. {note && sentence(note)}
             </p>

@@ -13,7 +13,6 @@ import {
   Notice,
   Result,
   Time,
-  Warning,
   count,
   parseTime,
   plural,
@@ -24,7 +23,7 @@ import { type Given, go, link } from "../route";
 import { Table, numeric, wide } from "../table";
 import type { HistoryEvent, JournalRecord, Range, Rows } from "../types";
 import { seqsText } from "../verification";
-import { EventBadge } from "./events";
+import { EventBadge, Remarks } from "./events";
 import { trapOutcomes } from "./outcomes";
 import { sqlText } from "./search";
 
@@ -61,7 +60,19 @@ const dateText = (ms: number) =>
   isoText(ms)
     .replace("T", " ")
     .replace(/(\.000)?Z$/, "");
+
 const rateFormat = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** Formats a rate in the shortest unit of time in which it is at least 1. */
+function rateText(requests: number, durationMs: number) {
+  const units = [
+    [second, "s"],
+    [minute, "min"],
+    [hour, "h"],
+  ] as const;
+  const [size, name] = units.find(([size]) => requests * size >= durationMs) ?? [day, "d"];
+  return `${rateFormat.format((requests * size) / durationMs)}/${name}`;
+}
 
 /** The time axis. It consists of whole intervals, and has one bar for each. */
 interface Axis {
@@ -150,7 +161,7 @@ function eventMarks(range: Range, intervals: Interval[], firstMs: number): Mark[
     startMs: startOf(event),
     endMs: endOf(event),
     class: event.kind,
-    text: `Seq ${seqsText(event)}: ${sentence(event.text)}`,
+    text: sentence(event.text),
     href: journalLink(event, range),
     label: event.release?.toString(),
   }));
@@ -164,11 +175,10 @@ function intervalMarks(intervals: Interval[], { startMs, intervalMs }: Axis) {
     text: `${dateText(startMs + number * intervalMs)} UTC, ${durationText(intervalMs)}: ${text}.`,
     href,
   });
-  const rateOf = (requests: number) => rateFormat.format((requests * second) / intervalMs);
   const mostRequests = Math.max(0, ...intervals.map(({ requests }) => requests));
 
   const requests = intervals.map((each) => {
-    const text = `${plural(each.requests, "request")} from seq ${count(each.first_seq)}, ${rateOf(each.requests)} per second`;
+    const text = `${plural(each.requests, "request")} from seq ${count(each.first_seq)}, ${rateText(each.requests, intervalMs)}`;
     const href = link("journal", { from: each.first_seq });
     return { ...markOf(each, "bar", text, href), height: each.requests / mostRequests };
   });
@@ -185,7 +195,7 @@ function intervalMarks(intervals: Interval[], { startMs, intervalMs }: Axis) {
         link("trace", { at: each.first_trap_seq! }),
       );
     });
-  return { requests, traps, peakRate: rateOf(mostRequests) };
+  return { requests, traps, peakRate: rateText(mostRequests, intervalMs) };
 }
 
 function placeOf({ startMs, endMs }: Axis, mark: { startMs: number; endMs: number }) {
@@ -302,7 +312,7 @@ function Chart({ range, firstMs, fromMs, toMs }: { range: Range; firstMs: number
         <Lane name="Gaps" marks={ofKind("gap")} {...lane} />
         <Lane name="Traps" marks={traps} absence={absence} {...lane} />
         <Lane name="Requests" marks={requests} absence={absence} {...lane}>
-          {requests.length > 0 && <small>up to {peakRate}/s</small>}
+          {requests.length > 0 && <small>up to {peakRate}</small>}
         </Lane>
         <Ticks axis={axis} />
         <p class={description ? "description" : "description note"}>
@@ -311,8 +321,7 @@ function Chart({ range, firstMs, fromMs, toMs }: { range: Range; firstMs: number
       </figure>
       {query.state === "loading" && <Loading query={query} target={last.seq} />}
       <Failure query={query} subject="The traps and the rate of requests" />
-      <Warning text={result?.warning ?? ""} />
-      {result?.note && <p class="note error">{sentence(result.note)}</p>}
+      <Remarks result={result} />
     </>
   );
 }
@@ -376,11 +385,20 @@ function Period({ range, firstTime, given: { since, until } }: { range: Range; f
   return <Chart range={range} firstMs={firstMs} fromMs={fromMs} toMs={toMs} />;
 }
 
-/** The position before the first record has no time, so a journal that starts there takes the time of that record. */
+/** The position before the first record has no time, and neither has the first batch of a cluster. */
 function FromFirstRecord({ range, given }: { range: Range; given: Given }) {
   return (
-    <Result query={useQuery<Rows<JournalRecord>>("messages", { limit: 1 })}>
-      {({ rows }) => <Period range={range} firstTime={timestamp(rows[0].time_ns)} given={given} />}
+    <Result query={useQuery<Rows<JournalRecord>>("messages", { limit: 10 })}>
+      {({ rows }) => {
+        const first = rows.find(({ time_ns }) => time_ns !== 0);
+        return (
+          <Period
+            range={range}
+            firstTime={first ? timestamp(first.time_ns) : range.positions.last.time}
+            given={given}
+          />
+        );
+      }}
     </Result>
   );
 }
@@ -406,7 +424,7 @@ export function Timeline({ given }: { given: Given }) {
           if (last.batch === 0) return <Empty title="The journal is empty" />;
           return (
             <>
-              {first.batch === 0 ? (
+              {Date.parse(first.time) === 0 ? (
                 <FromFirstRecord range={range} given={given} />
               ) : (
                 <Period range={range} firstTime={first.time} given={given} />

@@ -2,7 +2,7 @@
 // The journal holds no timer firings. They come from a replay, through `replay trace A..B`.
 import { useEffect, useState } from "preact/hooks";
 import { useQuery } from "../api";
-import { Code, Failure, Loading, Notice, Time, Value, count, parseTime, timestamp } from "../components";
+import { Code, Failure, Loading, Notice, Time, Value, count, parseTime, sentence, timestamp } from "../components";
 import { link } from "../route";
 import type { Invocation, JournalRecord, Range, Rows, Trace } from "../types";
 import { isWhole, seqsText } from "../verification";
@@ -151,12 +151,12 @@ export function useFirings(records: JournalRecord[], range: Range | undefined, s
 }
 
 function Incomplete({ trace: { verification, error } }: { trace: Trace }) {
-  const parts = verification?.left_out?.map((part) => `seq ${seqsText(part)}: ${part.reason}`);
+  const parts = verification?.left_out?.map(seqsText).join(", ");
   return (
     <Notice kind="warning">
       <span class="error">
-        <b>Some timer firings are unknown.</b>{" "}
-        {[error, ...(parts ?? [verification?.reason])].filter(Boolean).join("\n")}
+        <b>Some timer firings are unknown.</b> {parts && `The replay left out seq ${parts}. `}
+        {sentence(error ?? verification?.reason ?? "the replay failed")}
       </span>
     </Notice>
   );

@@ -107,17 +107,18 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
   return {};
 }
 
-/// If the skip needs a confirmation, sets `doubted` to the requests whose results it may change.
+/// If the skip needs a confirmation, sets `doubted` to the requests whose results it may change. With --confirm,
+/// `listed` keeps the first such list that any member has given.
 Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options,
-                                 std::optional<Result<DoubtedRequests>>& doubted) {
+                                 std::optional<Result<DoubtedRequests>>& doubted, Result<DoubtedRequests>& listed) {
   const int timeout_ms = default_timeout_ms(5000);
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   const std::string path =
       fmt::format("/cluster/skip?invocation={}{}", id.text(), options.is_confirmed ? "&confirm=yes" : "");
 
-  // A member restarts as soon as the skip has committed.
+  // A member restarts as soon as the skip has committed, possibly before it has replied.
   const auto list = [&] { return unfencer_for({admin}).requests_from(0, id.batch); };
-  const Result<DoubtedRequests> listed = options.is_confirmed ? list() : DoubtedRequests();
+  if (options.is_confirmed && !listed) listed = list();
 
   // The members may first have to elect a leader. Each request waits for more than a second.
   constexpr int max_requests = 10;
@@ -154,8 +155,9 @@ ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
 
   std::vector<Error> errors;
   std::optional<Result<DoubtedRequests>> doubted;
+  Result<DoubtedRequests> listed = fail(ErrorCode::incomplete, "no member was asked");
   for (const std::string& admin : *members) {
-    const auto done = skip_through_member(admin, id, options, doubted);
+    const auto done = skip_through_member(admin, id, options, doubted, listed);
     if (done) return ExitCode::success;
     errors.push_back(done.error());
   }

@@ -14,6 +14,7 @@ base_sources = files(
   'assert.cpp',
   'clock.cpp',
   'digest.cpp',
+  'connection_slots.cpp',
   'eviction.cpp',
   'histogram.cpp',
   'ipc_channel.cpp',
@@ -45,6 +46,7 @@ base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 base_tests = files(
   'child_process_test.cpp',
   'digest_test.cpp',
+  'connection_slots_test.cpp',
   'eviction_test.cpp',
   'histogram_test.cpp',
   'json_writer_test.cpp',

@@ -47,7 +47,7 @@ NEEDS = {
     "e2fsprogs": "health power_cut",
     "ffi": "go_and_java",
     "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",
-    "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
+    "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev strangers",
     "jq": "deploy",
     "kubernetes": "kubernetes",
     "libfaketime": f"clock golden personal_data conditions {CONDITION_ROLES}",
@@ -60,7 +60,8 @@ NEEDS = {
     "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
-        "blocking earlier_version identity_providers one_address public_port retries signed_tokens typescript_client users websocket"
+        "blocking earlier_version identity_providers one_address public_port retries signed_tokens strangers "
+        "typescript_client users websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",
     "python3-pip python3-setuptools python3-wheel": "client_packages",

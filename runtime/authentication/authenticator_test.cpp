@@ -3,8 +3,10 @@
 
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <filesystem>
 #include <fstream>
+#include <vector>
 
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/authentication/credentials_file.hpp"
@@ -25,7 +27,7 @@ struct Guarded {
   PerimeterFixture::Options options() const {
     PerimeterFixture::Options made;
     made.perimeter.access = access.get();
-    made.perimeter.max_connections = 32;
+    made.perimeter.shares.slots.max_connections = 32;
     made.perimeter.shares.memory_bytes = 200'000;
     return made;
   }
@@ -80,6 +82,27 @@ TEST_CASE_FIXTURE(Guarded, "a flood of connections does not evict another princi
   for (int i = 0; i != 50; ++i) log_in("eight");
   for (int i = 0; i != 50; ++i) ask(node.network.connect(), "x");
   CHECK(ask(modest, deposit_frame(1)).size() == 1);
+}
+
+TEST_CASE_FIXTURE(Guarded, "a stranger takes no slot from a principal, even if principals have all slots") {
+  std::vector<io::ConnectionId> clients;
+  for (int i = 0; i != 32; ++i) clients.push_back(log_in("seven"));
+  for (int i = 0; i != 50; ++i) ask(node.network.connect(), "x");
+  CHECK(std::ranges::all_of(clients, [&](io::ConnectionId each) { return node.network.is_open(each); }));
+
+  CHECK(ask(log_in("eight"), deposit_frame(1)).size() == 1);
+  CHECK(std::ranges::count_if(clients, [&](io::ConnectionId each) { return node.network.is_open(each); }) == 31);
+}
+
+TEST_CASE_FIXTURE(Guarded, "a stranger takes no memory from a principal") {
+  const auto large = message_frame<Deposit>(wire::FrameKind::request, 1, 1, std::string(60'000, 'x'));
+  const std::vector<io::ConnectionId> clients = {log_in("seven"), log_in("seven")};
+  for (const auto client : clients) ask(client, large.substr(0, 59'000));
+
+  node.steady_ns += 1'000'000'000;
+  for (int i = 0; i != 25; ++i) ask(node.network.connect(), hello_with(std::string(8000, 'x'), 0).substr(0, 7000));
+  CHECK(node.perimeter.metrics().cut_off_total.value() != 0);
+  for (const auto client : clients) CHECK(ask(client, large.substr(59'000)).size() == 1);
 }
 
 TEST_CASE_FIXTURE(Guarded, "a principal cannot take another's memory by using many connections") {

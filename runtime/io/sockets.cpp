@@ -241,6 +241,11 @@ std::size_t send_without_waiting(int socket, const SendParts& parts) {
   return sent < 0 ? 0 : static_cast<std::size_t>(sent);
 }
 
+void reset_connection(int socket) {
+  const sockaddr nowhere{AF_UNSPEC, {}};
+  static_cast<void>(::connect(socket, &nowhere, sizeof nowhere));
+}
+
 bool is_accept_retryable(int error) {
   // accept(2) can fail with a network error of the incoming connection. The listener itself is then still usable.
   switch (error) {

@@ -56,6 +56,10 @@ struct DialingSocket {
 /// Returns the number of bytes that the socket has taken, or 0 after any error. Never blocks.
 [[nodiscard]] std::size_t send_without_waiting(int socket, const SendParts& parts);
 
+/// Resets a TCP connection, so that its local port is free at once instead of after TIME-WAIT (connect(2), AF_UNSPEC).
+/// Unsent data is lost. The caller must still close the socket.
+void reset_connection(int socket);
+
 /// Returns true if an accept error affects only one connection. After other errors, such as EMFILE, the listener must
 /// back off.
 [[nodiscard]] bool is_accept_retryable(int error);

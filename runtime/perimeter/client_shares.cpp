@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/client_shares.hpp"
 
-#include <cmath>
 #include <map>
 
 #include "base/eviction.hpp"
@@ -9,15 +8,7 @@
 
 namespace lockstep {
 
-std::uint32_t ClientShares::guarantee_of(std::uint32_t max_connections, std::uint32_t threads) {
-  const std::uint32_t share = max_connections / threads;
-  return share - std::min(share, static_cast<std::uint32_t>(4 * std::sqrt(share)));
-}
-
 ClientOrigin ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
-  ++count_;
-  if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_add(1, std::memory_order_relaxed);
-
   ConnectionUsage& usage = connection.usage;
   usage.is_counted_ = true;
   usage.last_use_ns_ = now_ns;
@@ -30,8 +21,7 @@ ClientOrigin ClientShares::add(Connection& connection, const std::string& remote
 }
 
 void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
-  if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_sub(1, std::memory_order_relaxed);
-  --count_;
+  if (connection.usage.has_slot_) slots_.remove(kind_of(connection.usage));
   memory_bytes_ -= std::exchange(connection.usage, {}).memory_bytes_;
 
   if (connection.requests.empty()) return;
@@ -40,31 +30,39 @@ void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
   end_requests(connection, connection.requests.count());
 }
 
-std::vector<Connection*> ClientShares::slot_victims() {
-  std::vector<SlotHolder> holders, unauthenticated;
+std::vector<Connection*> ClientShares::take_slot(Connection& connection) {
+  ConnectionUsage& usage = connection.usage;
+  if (std::exchange(usage.has_slot_, false)) slots_.remove(kind_of(usage));
+
+  usage.is_identified_ = connection.identity.is_authenticated();
+  const ConnectionKind kind = kind_of(usage);
+  std::vector<Connection*> victims;
+  if (slots_.is_full_for(kind)) victims = slot_victims(kind);
+
+  usage.has_slot_ = true;
+  slots_.add(kind);
+  return victims;
+}
+
+std::vector<Connection*> ClientShares::slot_victims(ConnectionKind kind) {
+  std::vector<ConnectionHolder> holders;
   for (const Connection& connection : connections_.all()) {
     const ConnectionUsage& usage = connection.usage;
-    if (!usage.is_counted_) continue;
+    if (!usage.has_slot_) continue;
+
     const auto [principal, address] = connection.identity.key();
-    const std::uint64_t source = principal != anonymous ? principal : address;
-    holders.push_back({connection.identity.origin().serial, source, usage.uses_, usage.last_use_ns_,
-                       connection.identity.is_reserved()});
-    if (!connection.identity.is_authenticated()) unauthenticated.push_back(holders.back());
+    holders.push_back({{.id = connection.identity.origin().serial,
+                        .source = principal != anonymous ? principal : address,
+                        .uses = usage.uses_,
+                        .last_use_ns = usage.last_use_ns_,
+                        .is_reserved = connection.identity.is_reserved()},
+                       kind_of(usage)});
   }
-  // The other threads may have most of the node's connections, so the reserve does not depend on this thread's total.
-  if (std::ranges::count(holders, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
-    std::erase_if(holders, [](const SlotHolder& holder) { return holder.is_reserved; });
-  if (holders.empty()) return {};
-  // Listing all connections is slow, so a large table makes room for all accepts of a poll.
-  const std::size_t min_victims = std::min<std::size_t>(holders.size() / 256 + 1, io::accepts_per_poll);
-  // If more than 1/16 of the connections are unauthenticated, evict only from those. A smaller number is normal,
-  // because new clients need time to authenticate.
-  holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders, min_victims);
-  std::ranges::sort(holders, {}, &SlotHolder::id);
+
+  const std::vector<std::uint64_t> serials = slots_.choose_victims(kind, holders);
   std::vector<Connection*> victims;
   for (Connection& connection : connections_.all())
-    if (std::ranges::binary_search(holders, connection.identity.origin().serial, {}, &SlotHolder::id))
-      victims.push_back(&connection);
+    if (std::ranges::binary_search(serials, connection.identity.origin().serial)) victims.push_back(&connection);
   return victims;
 }
 
@@ -91,6 +89,7 @@ TurnTaker ClientShares::client_of(const Connection& connection) const {
 std::vector<Connection*> ClientShares::memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns) {
   std::vector<MemoryHolder> holders;
   std::size_t reserved_bytes = 0;
+  std::size_t identified_bytes = 0;
   for (Connection& connection : connections_.all()) {
     if (!connection.usage.is_counted_) continue;
     if (connection.state() != nullptr) connection.state()->shrink();
@@ -98,6 +97,7 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
     measure(connection);
     holders.push_back({std::to_underlying(connection.route()), connection.usage.memory_bytes_, stalled_ns(connection)});
     if (connection.identity.is_reserved()) reserved_bytes += connection.usage.memory_bytes_;
+    if (connection.identity.is_authenticated()) identified_bytes += connection.usage.memory_bytes_;
   }
   std::size_t limit_bytes = limits_.memory_bytes;
   const auto spare = [&](const auto& is_spared) {
@@ -107,7 +107,11 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
       return true;
     });
   };
-  if (reserved_bytes <= limit_bytes / 2) spare([](const Connection& each) { return each.identity.is_reserved(); });
+  if (must_strangers_yield(identified_bytes, limit_bytes)) {
+    spare([](const Connection& each) { return each.identity.is_authenticated(); });
+  } else if (reserved_bytes <= limit_bytes / 2) {
+    spare([](const Connection& each) { return each.identity.is_reserved(); });
+  }
 
   // A client whose connections together use at most an equal share of the remaining memory loses none of them. Opening
   // more connections therefore does not increase a share.

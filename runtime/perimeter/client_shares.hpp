@@ -8,15 +8,14 @@
 /// Client I/O thread only.
 
 #include <algorithm>
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
-#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "base/connection_slots.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/core/largest_holders.hpp"
 #include "runtime/io/tls/tls_network.hpp"
@@ -28,11 +27,7 @@ class ClientShares {
  public:
   struct Limits {
     std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
-    /// The principals of the credentials file are not evicted while they have at most this many connections here.
-    std::uint32_t reserved_connections = 0;
-    /// This many connections always count in `node_count`, so that the clients of other threads cannot take their
-    /// slots.
-    std::uint32_t guaranteed_connections = 0;
+    ConnectionSlots::Limits slots = {};     ///< The principals of the credentials file have the reserve.
     /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
     /// guaranteed number of requests in flight.
     std::uint32_t shared_in_flight = 1024;
@@ -40,30 +35,21 @@ class ClientShares {
     std::uint32_t max_reply_bytes = 0;
     /// Keys the hash of a client's address, so that a client cannot choose an address that counts as another's.
     HashSecret hash_secret = test_hash_secret;
-    /// Counts the connections of all client I/O threads of the node. Relaxed, because it guards no data.
-    std::shared_ptr<std::atomic<std::uint32_t>> node_count = std::make_shared<std::atomic<std::uint32_t>>(0);
   };
 
-  ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {
-    limits_.node_count->fetch_add(limits_.guaranteed_connections, std::memory_order_relaxed);
-  }
+  ClientShares(ConnectionTable& connections, const Limits& limits)
+      : connections_(connections), limits_(limits), slots_(limits.slots) {}
 
-  /// Returns the Limits::guaranteed_connections of each of several threads. A thread can evict only its own
-  /// connections, and a client can choose its thread by trying source ports. The guarantee is therefore an equal share,
-  /// less four standard deviations of the kernel's random assignment.
-  [[nodiscard]] static std::uint32_t guarantee_of(std::uint32_t max_connections, std::uint32_t threads);
-
-  /// Starts to count a new connection. Its identity must get the result.
+  /// Starts to count the resources of a new connection. Its identity must get the result. Then call take_slot().
   [[nodiscard]] ClientOrigin add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
   /// Stops counting the resources of a connection that is closing. Call once for each add().
   void remove(Connection& connection, std::int64_t now_ns);
-  /// Returns true if the node, which may have `max_connections`, has no slot for another connection of this thread.
-  [[nodiscard]] bool is_full(std::uint32_t max_connections) const {
-    return count_ >= limits_.guaranteed_connections &&
-           limits_.node_count->load(std::memory_order_relaxed) >= max_connections;
+  /// Gives the connection a slot of the kind that its identity needs. Returns the connections to close for that.
+  [[nodiscard]] std::vector<Connection*> take_slot(Connection& connection);
+  /// Returns true if the client has signed in or out since take_slot().
+  [[nodiscard]] static bool needs_other_slot(const Connection& connection) {
+    return connection.usage.is_identified_ != connection.identity.is_authenticated();
   }
-  /// Returns the connections to close so that a new one fits. The result may be empty.
-  [[nodiscard]] std::vector<Connection*> slot_victims();
   /// Returns the principals with the most connections.
   [[nodiscard]] HolderRanking rank_holders() const;
   /// Identifies the connection's client for a TurnQueue.
@@ -127,9 +113,14 @@ class ClientShares {
     return std::max(min_window, window_bytes / (bytes + 1));
   }
 
+  static ConnectionKind kind_of(const ConnectionUsage& usage) {
+    return usage.is_identified_ ? ConnectionKind::identified : ConnectionKind::stranger;
+  }
+  [[nodiscard]] std::vector<Connection*> slot_victims(ConnectionKind kind);
+
   ConnectionTable& connections_;
   Limits limits_;
-  std::uint32_t count_ = 0;
+  ConnectionSlots slots_;
   std::uint64_t last_serial_ = 0;
   std::size_t memory_bytes_ = 0;
   std::uint64_t in_flight_ = 0;

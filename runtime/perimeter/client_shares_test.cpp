@@ -22,7 +22,7 @@ std::size_t round_trip(PerimeterFixture& fixture, io::ConnectionId client, std::
 
 TEST_CASE("a flood of connections stays within max_connections and locks no client out") {
   PerimeterFixture::Options options;
-  options.perimeter.max_connections = 8;
+  options.perimeter.shares.slots.max_connections = 8;
   PerimeterFixture fixture(options);
   const auto established = fixture.connect_client();
   for (int i = 0; i != 100; ++i) fixture.connect_client();
@@ -34,8 +34,8 @@ TEST_CASE("a flood of connections stays within max_connections and locks no clie
 
 TEST_CASE("a flood on one thread does not take the slots of another") {
   PerimeterFixture::Options options;
-  options.perimeter.max_connections = 128;
-  options.perimeter.shares.guaranteed_connections = ClientShares::guarantee_of(128, 2);
+  options.perimeter.shares.slots.max_connections = 128;
+  options.perimeter.shares.slots.guaranteed_connections = ConnectionSlots::guarantee_of(128, 2);
   PerimeterFixture flooded(options);
   PerimeterFixture other(options);
   for (int i = 0; i != 200; ++i) flooded.connect_client();

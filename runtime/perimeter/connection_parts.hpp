@@ -119,6 +119,8 @@ class ConnectionUsage {
   friend class ClientShares;
 
   bool is_counted_ = false;
+  bool has_slot_ = false;
+  bool is_identified_ = false;  // The kind of that slot.
   std::uint64_t uses_ = 0;
   std::int64_t last_use_ns_ = 0;
   std::size_t memory_bytes_ = 0;

@@ -5,13 +5,14 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cerrno>
 #include <iterator>
 #include <utility>
 
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/io/sockets.hpp"
-#include "runtime/perimeter/forwarding_header.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,8 +28,8 @@ constexpr std::int64_t grace_ns = 250'000'000;
 
 /// A socket is not read while this much of its input waits for the other socket.
 constexpr std::size_t max_queued_bytes = 16U << 10U;
-/// A follower sends its header at once. A connection that stays silent for this many newer ones is a client's.
-constexpr std::size_t max_unidentified = 256;
+/// A stranger's cheap connection costs the leader a TLS handshake. This bounds those in one poll of the leader.
+constexpr std::size_t max_handshakes = 8;
 
 constexpr std::string_view native_protocol = "native";
 
@@ -36,7 +37,24 @@ std::span<const std::byte> bytes_of(const std::string& text) {
   return std::as_bytes(std::span(text));
 }
 
+std::string_view text_of(const io::NetworkEvent& event) {
+  return {reinterpret_cast<const char*>(event.data.data()), event.data.size()};
+}
+
+std::unique_ptr<io::TlsNetwork> member_tls(io::Network& sockets, const Forwarder::Options& options) {
+  if (!options.credentials) return nullptr;
+  return std::make_unique<io::TlsNetwork>(sockets, *options.credentials, io::TlsNetwork::Coverage::chosen);
+}
+
 }  // namespace
+
+Forwarder::Forwarder(io::Network& network, const Now& now, const Options& options)
+    : sockets_(network),
+      tls_(member_tls(network, options)),
+      network_(tls_ != nullptr ? *tls_ : network),
+      now_(now),
+      options_(options),
+      slots_({.max_connections = options.max_connections, .reserved_connections = options.max_connections / 2}) {}
 
 Result<io::Endpoint> Forwarder::listen(const io::Endpoint& at) {
   const io::Endpoint bound = LOCKSTEP_TRY(network_.listen(at));
@@ -50,8 +68,29 @@ void Forwarder::stop_listening() {
 }
 
 io::Endpoints Forwarder::endpoints(io::ConnectionId id) {
-  const auto origin = origins_.find(id);
-  return origin != origins_.end() ? origin->second : network_.endpoints(id);
+  const auto found = forwarded_.find(id);
+  return found != forwarded_.end() ? found->second.origin : network_.endpoints(id);
+}
+
+void Forwarder::note_identified(io::ConnectionId id, Principal principal) {
+  if (const auto found = forwarded_.find(id); found != forwarded_.end()) found->second.client = principal;
+}
+
+void Forwarder::send(io::ConnectionId id, std::span<const std::byte> bytes) {
+  const auto found = forwarded_.find(id);
+  if (found == forwarded_.end() || found->second.is_client_known) return network_.send(id, bytes);
+
+  Forwarded& connection = found->second;
+  connection.is_client_known = connection.client.has_value();
+  connection.sending = forwarded_reply_prefix(bytes.size(), connection.client);
+  connection.sending.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  network_.send(id, bytes_of(connection.sending));
+}
+
+std::size_t Forwarder::try_send(io::ConnectionId id, const io::SendParts& parts) {
+  const auto found = forwarded_.find(id);
+  const bool is_wrapped = found != forwarded_.end() && (tls_ != nullptr || !found->second.is_client_known);
+  return is_wrapped ? 0 : sockets_.try_send(id, parts);
 }
 
 bool Forwarder::take_new_leader() {
@@ -66,6 +105,7 @@ std::span<const io::NetworkEvent> Forwarder::poll() {
   follow_leader();
   for (const io::NetworkEvent& event : network_.poll()) take(event);
   if (now_.steady_ns >= deadline_ns()) check_all();
+  connect_waiting();
   return events_;
 }
 
@@ -122,10 +162,7 @@ void Forwarder::take(const io::NetworkEvent& event) {
   if (event.kind == io::NetworkEventKind::accepted) return accept(event);
 
   const auto found = by_socket_.find(event.connection);
-  if (found == by_socket_.end()) {
-    if (event.kind == io::NetworkEventKind::closed) origins_.erase(event.connection);
-    return events_.push_back(event);
-  }
+  if (found == by_socket_.end()) return pass_on(event);
 
   wants_poll_ = true;
   const LinkRef link = found->second;
@@ -133,18 +170,31 @@ void Forwarder::take(const io::NetworkEvent& event) {
   Socket& socket = is_client ? link->client : link->leader;
   switch (event.kind) {
     case io::NetworkEventKind::received:
-      return on_received(link, is_client, event.data);
+      ++link->holder.usage.uses;
+      link->holder.usage.last_use_ns = now_.steady_ns;
+      return is_client ? on_client_input(link, text_of(event)) : on_leader_input(*link, text_of(event));
     case io::NetworkEventKind::sent:
       socket.sending.clear();
       socket.send_by_ns = INT64_MAX;
+      end_handshake(*link);
       return copy(*link);
     case io::NetworkEventKind::connected:
       return on_connected(*link);
     case io::NetworkEventKind::closed:
-      return on_closed(link, socket);
+      return on_closed(link, socket, event.error == EPROTO ? text_of(event) : "");
     case io::NetworkEventKind::accepted:
       return;
   }
+}
+
+/// Takes an event of a connection that this member serves.
+void Forwarder::pass_on(const io::NetworkEvent& event) {
+  events_.push_back(event);
+  if (event.kind == io::NetworkEventKind::closed) forwarded_.erase(event.connection);
+  if (event.kind != io::NetworkEventKind::sent) return;
+
+  const auto found = forwarded_.find(event.connection);
+  if (found != forwarded_.end() && !found->second.sending.empty()) std::string().swap(found->second.sending);
 }
 
 void Forwarder::accept(const io::NetworkEvent& event) {
@@ -153,66 +203,72 @@ void Forwarder::accept(const io::NetworkEvent& event) {
 
   wants_poll_ = true;
   find_route();  // A leader that has restarted has a new key.
-  const std::string source = address_group(network_.endpoints(event.connection).remote.host);
-  if (links_.size() >= options_.max_connections) {
-    if (route_ != Route::to_leader) return events_.push_back(event);  // The perimeter applies its own limit.
-    if (!make_room_for(source)) return network_.close(event.connection);
+  if (route_ == Route::here && listener.protocol != native_protocol) return events_.push_back(event);
+
+  const std::string address = address_group(network_.endpoints(event.connection).remote.host);
+  ++last_serial_;
+  links_.push_back({.stage = Stage::new_client,
+                    .client = {.id = event.connection},
+                    .listener = event.listener,
+                    .holder = {{.id = last_serial_,
+                                .source = siphash13(options_.key, bytes_of(address)),
+                                .last_use_ns = now_.steady_ns}},
+                    .wait_until_ns = now_.steady_ns + options_.max_wait_ns});
+  by_socket_.emplace(event.connection, std::prev(links_.end()));
+  take_slot(links_.back(), ConnectionKind::stranger);
+}
+
+void Forwarder::on_client_input(LinkRef link, std::string_view bytes) {
+  link->leader.queued += bytes;
+
+  if (link->stage != Stage::new_client) return copy(*link);
+  if (listeners_[link->listener].protocol == native_protocol) return read_header(link);
+  dispatch_new(link);
+}
+
+void Forwarder::on_leader_input(Link& link, std::string_view bytes) {
+  if (!link.replies.decode(bytes, link.client.queued)) {
+    warn(
+        fmt::format("closed a forwarded connection, because node {} did not answer as a member; check that no other "
+                    "process listens on its native port",
+                    link.leader_id));
+    return close(link);
   }
 
-  Sources::value_type& count = *sources_.try_emplace(source).first;
-  ++count.second;
-  links_.push_back({.client = {.id = event.connection},
-                    .listener = event.listener,
-                    .source = &count,
-                    .wait_until_ns = now_.steady_ns + options_.max_wait_ns});
-  const auto link = std::prev(links_.end());
-  by_socket_.emplace(event.connection, link);
-  if (listener.protocol != native_protocol) return dispatch(link);
-
-  link->stage = Stage::identifying;
-  newest_.push_back(event.connection);
-  if (newest_.size() <= max_unidentified) return;
-  const auto oldest = by_socket_.find(newest_.front());
-  newest_.pop_front();
-  if (oldest != by_socket_.end() && oldest->second->stage == Stage::identifying) dispatch(oldest->second);
-}
-
-/// Closes the newest link of the source that has the most. Returns false if `source` would then have more than that
-/// one.
-bool Forwarder::make_room_for(const std::string& source) {
-  Link* victim = nullptr;
-  for (Link& link : links_)
-    if (link.client.is_open() && (victim == nullptr || link.source->second >= victim->source->second)) victim = &link;
-
-  const auto own = sources_.find(source);
-  const std::size_t own_links = own != sources_.end() ? own->second : 0;
-  if (victim == nullptr || victim->source->second <= own_links + 1) return false;
-
-  close(*victim);
-  return true;
-}
-
-void Forwarder::on_received(LinkRef link, bool is_from_client, std::span<const std::byte> bytes) {
-  Socket& to = is_from_client ? link->leader : link->client;
-  to.queued.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
-
-  if (link->stage == Stage::identifying) return identify(link);
-  copy(*link);
+  const std::optional<Principal> client = link.replies.client();
+  if (client && link.has_slot && link.holder.kind == ConnectionKind::stranger) {
+    if (*client != anonymous) link.holder.usage.source = *client;
+    link.holder.usage.is_reserved = has_reserve(*client);
+    link.leader.ends_with_reset = false;
+    take_slot(link, ConnectionKind::identified);
+  }
+  copy(link);
 }
 
 void Forwarder::on_connected(Link& link) {
   if (!link.leader.is_open()) return;
 
+  if (tls_ != nullptr) {
+    const ForwardingHeader greeting{std::string(ForwardingHeader::tls_protocol), {}};
+    tls_->start_server(link.leader.id, bytes_of(greeting.encode(link.leader_key)));
+    link.uses_tls = true;
+  }
+
+  const ForwardingHeader header{listeners_[link.listener].protocol, network_.endpoints(link.client.id)};
+  link.leader.queued.insert(0, header.encode(link.leader_key));
+  link.leader.ends_with_reset = true;
   link.stage = Stage::forwarding;
   link.leader_seen_ns = now_.steady_ns;
-  link.leader.queued.insert(0, std::exchange(link.header, {}));
   copy(link);
 }
 
-void Forwarder::on_closed(LinkRef link, Socket& socket) {
+void Forwarder::on_closed(LinkRef link, Socket& socket, std::string_view tls_error) {
+  if (!tls_error.empty()) warn(fmt::format("closed a forwarded connection: {}", tls_error));
+
   by_socket_.erase(std::exchange(socket.id, io::ConnectionId::none));
   socket.is_closing = false;
   socket.send_by_ns = INT64_MAX;
+  if (&socket == &link->leader) end_handshake(*link);
 
   if (link->client.id == io::ConnectionId::none && link->leader.id == io::ConnectionId::none) return erase(link);
   if (link->stage == Stage::forwarding) return copy(*link);
@@ -220,34 +276,85 @@ void Forwarder::on_closed(LinkRef link, Socket& socket) {
   note_failed_attempt(*link);
 }
 
+// Slots.
+
+void Forwarder::take_slot(Link& link, ConnectionKind kind) {
+  free_slot(link);
+
+  if (slots_.is_full_for(kind)) {
+    std::vector<ConnectionHolder> holders;
+    for (const Link& each : links_)
+      if (each.has_slot) holders.push_back(each.holder);
+
+    const std::vector<std::uint64_t> victims = slots_.choose_victims(kind, holders);
+    for (Link& each : links_)
+      if (std::ranges::binary_search(victims, each.holder.usage.id)) close(each);
+  }
+
+  link.holder.kind = kind;
+  link.has_slot = true;
+  slots_.add(kind);
+}
+
+void Forwarder::free_slot(Link& link) {
+  if (std::exchange(link.has_slot, false)) slots_.remove(link.holder.kind);
+}
+
 // New connections.
 
 /// Takes the ForwardingHeader from the start of the input, if there is one.
-void Forwarder::identify(LinkRef link) {
+void Forwarder::read_header(LinkRef link) {
+  if (!link->client.is_open()) return;
+
   std::string& input = link->leader.queued;
   const std::size_t compared = std::min(input.size(), ForwardingHeader::prefix.size());
-  if (!ForwardingHeader::prefix.starts_with(std::string_view(input).substr(0, compared))) return dispatch(link);
+  if (!ForwardingHeader::prefix.starts_with(std::string_view(input).substr(0, compared))) return dispatch_new(link);
 
   const std::size_t newline = std::string_view(input).substr(0, ForwardingHeader::max_bytes).find('\n');
   if (newline == std::string_view::npos && input.size() < ForwardingHeader::max_bytes) return;
 
   const auto header = ForwardingHeader::decode(std::string_view(input).substr(0, newline), options_.key);
-  const auto listener = std::ranges::find_if(
-      listeners_, [&](const Listener& each) { return header && !each.is_local && each.protocol == header->protocol; });
-  if (listener == listeners_.end()) {
-    warn(header ? fmt::format("a follower forwarded a client of the protocol {}, which this member does not serve; "
-                              "enable the same client ports on all members",
-                              header->protocol)
-                : fmt::format("closed a forwarded connection from {}, because its header is not for this member; "
-                              "that is normal just after a restart",
-                              link->source->first));
-    input.clear();
-    return close(*link);
-  }
+  if (!header)
+    return reject_header(*link, fmt::format("closed a forwarded connection from {}, because its header is not for this "
+                                            "member; that is normal just after a restart",
+                                            network_.endpoints(link->client.id).remote.host));
 
   input.erase(0, newline + 1);
+  follow_header(link, *header);
+}
+
+void Forwarder::follow_header(LinkRef link, const ForwardingHeader& header) {
+  if (tls_ != nullptr && !link->uses_tls) {
+    if (header.protocol != ForwardingHeader::tls_protocol || !link->leader.queued.empty())
+      return reject_header(*link, "closed a forwarded connection, because it does not use the members' TLS");
+
+    link->uses_tls = true;
+    return tls_->start_client(link->client.id);
+  }
+
+  const auto listener = std::ranges::find_if(
+      listeners_, [&](const Listener& each) { return !each.is_local && each.protocol == header.protocol; });
+  if (listener == listeners_.end())
+    return reject_header(*link, fmt::format("a follower forwarded a client of the protocol {}, which this member does "
+                                            "not serve; enable the same client ports on all members",
+                                            header.protocol));
+
   link->listener = static_cast<std::uint32_t>(listener - listeners_.begin());
-  link->origin = header->endpoints;
+  link->origin = header.endpoints;
+  dispatch_new(link);
+}
+
+void Forwarder::reject_header(Link& link, const std::string& warning) {
+  warn(warning);
+  link.leader.queued.clear();
+  close(link);
+}
+
+/// Dispatches a connection that has spoken, or has been silent for long.
+void Forwarder::dispatch_new(LinkRef link) {
+  if (link->uses_tls && !link->origin) return close(*link);  // The follower has not finished its handshake.
+
+  link->wait_until_ns = now_.steady_ns + options_.max_wait_ns;
   dispatch(link);
 }
 
@@ -268,9 +375,24 @@ void Forwarder::dispatch(LinkRef link) {
     return close(*link);
   }
 
-  if (route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns) connect_to_leader(link);
+  const bool may_connect = route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns;
+  if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, {link->holder.usage.source});
   next_check_ns_ = std::min(next_check_ns_, now_.steady_ns + waiting_check_interval_ns);
   copy(*link);
+}
+
+/// The addresses of the clients take turns.
+void Forwarder::connect_waiting() {
+  while (!to_connect_.empty() && handshakes_ < max_handshakes) {
+    Link& link = to_connect_.front();
+    to_connect_.remove(link);
+    to_connect_.change_client();
+    if (route_ == Route::to_leader && link.client.is_open()) connect_to_leader(by_socket_.at(link.client.id));
+  }
+}
+
+void Forwarder::end_handshake(Link& link) {
+  if (std::exchange(link.is_in_handshake, false)) --handshakes_;
 }
 
 void Forwarder::connect_to_leader(LinkRef link) {
@@ -281,8 +403,10 @@ void Forwarder::connect_to_leader(LinkRef link) {
   const Result<io::ConnectionId> id = network_.connect({(*hosts)[failed_attempts_ % hosts->size()], leader_port_});
   if (!id) return note_failed_attempt(*link);
 
-  const ForwardingHeader header{listeners_[link->listener].protocol, network_.endpoints(link->client.id)};
-  link->header = header.encode(leader_key_);
+  link->is_in_handshake = tls_ != nullptr;
+  if (link->is_in_handshake) ++handshakes_;
+
+  link->leader_key = leader_key_;
   link->stage = Stage::connecting;
   link->leader.id = *id;
   link->leader_id = leader_;
@@ -303,7 +427,7 @@ void Forwarder::serve_here(LinkRef link) {
   LOCKSTEP_ASSERT(link->stage == Stage::waiting && link->leader.id == io::ConnectionId::none,
                   "a connection must not reach both the leader and this member");
   const io::ConnectionId id = link->client.id;
-  if (link->origin) origins_.emplace(id, *link->origin);
+  if (link->origin) forwarded_.emplace(id, Forwarded{*link->origin});
   if (link->client.is_paused) network_.resume(id);
 
   events_.push_back({.kind = io::NetworkEventKind::accepted, .listener = link->listener, .connection = id});
@@ -361,13 +485,21 @@ void Forwarder::measure(Link& link) {
       if (!socket->is_closing) bytes += buffer->capacity();
     }
   }
+  if (link.uses_tls && link.has_slot) bytes += io::TlsNetwork::memory_bytes(false, link.leader.sending.size());
 
   memory_bytes_ += bytes - std::exchange(link.memory_bytes, bytes);
   if (memory_bytes_ > options_.max_memory_bytes) close_largest();
 }
 
 void Forwarder::close_largest() {
-  Link& largest = *std::ranges::max_element(links_, {}, &Link::memory_bytes);
+  std::size_t identified_bytes = 0;
+  for (const Link& link : links_)
+    if (link.holder.kind == ConnectionKind::identified) identified_bytes += link.memory_bytes;
+
+  const bool spares_identified = must_strangers_yield(identified_bytes, options_.max_memory_bytes);
+  Link& largest = *std::ranges::max_element(links_, {}, [&](const Link& link) {
+    return spares_identified && link.holder.kind == ConnectionKind::identified ? 0 : link.memory_bytes;
+  });
   memory_bytes_ -= std::exchange(largest.memory_bytes, 0);
   close(largest);
 }
@@ -386,10 +518,9 @@ void Forwarder::check(LinkRef link) {
 
   const bool has_leader = link->leader_id == leader_;
   switch (link->stage) {
-    case Stage::identifying:
-      if (now_ns < link->wait_until_ns) return;
-      link->wait_until_ns = now_ns + options_.max_wait_ns;
-      return dispatch(link);
+    case Stage::new_client:
+      if (now_ns >= link->wait_until_ns) dispatch_new(link);
+      return;
     case Stage::waiting:
       return dispatch(link);
     case Stage::connecting:
@@ -413,18 +544,22 @@ void Forwarder::close(Socket& socket) {
   if (!socket.is_open()) return;
 
   socket.is_closing = true;
+  if (socket.ends_with_reset)
+    if (const int descriptor = sockets_.socket_of(socket.id); descriptor >= 0) io::reset_connection(descriptor);
   network_.close(socket.id);
   wants_poll_ = true;
 }
 
 void Forwarder::close(Link& link) {
+  free_slot(link);
   close(link.client);
   close(link.leader);
 }
 
 void Forwarder::erase(LinkRef link) {
   memory_bytes_ -= link->memory_bytes;
-  if (--link->source->second == 0) sources_.erase(sources_.find(link->source->first));
+  free_slot(*link);
+  if (link->turn.is_queued()) to_connect_.remove(*link);
   links_.erase(link);
 }
 

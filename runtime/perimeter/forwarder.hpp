@@ -14,7 +14,9 @@
 ///   serves it, and tells the client why.
 /// * A forwarded connection closes soon after another member becomes the leader. Its client then connects again.
 /// * No connection is forwarded twice.
-/// * At its limit of connections, a follower disconnects the address that has the most.
+/// * The leader tells the follower who each client is, so both share their slots and memory by the same rules.
+/// * A silent client costs the leader nothing until Options::max_wait_ns has passed.
+/// * If the members use TLS, each forwarded connection has a mutual TLS session of its own.
 ///
 /// Use only on the thread that owns the underlying network.
 
@@ -22,6 +24,7 @@
 #include <cstdint>
 #include <deque>
 #include <list>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -29,31 +32,35 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/connection_slots.hpp"
 #include "base/host_resolver.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/core/turn_queue.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/io/tls/tls_network.hpp"
+#include "runtime/perimeter/forwarding_header.hpp"
 
 namespace lockstep {
 
 class Forwarder final : public io::Network {
  public:
-  /// A follower takes this many more connections than the leader, which knows better whom to disconnect.
+  /// A follower takes this many more connections than the leader, so that only the leader evicts a client.
   static constexpr std::uint32_t spare_connections = 32;
 
   struct Options {
-    const Leadership* leadership = nullptr;  ///< Must outlive the Forwarder.
-    std::uint64_t self = 0;                  ///< This member's ID.
-    HashSecret key = {};                     ///< This member's MemberAddresses::forwarding_key.
+    const Leadership* leadership = nullptr;              ///< Must outlive the Forwarder.
+    std::uint64_t self = 0;                              ///< This member's ID.
+    HashSecret key = {};                                 ///< This member's MemberAddresses::forwarding_key.
+    std::optional<io::TlsCredentials> credentials = {};  ///< Set if the members use TLS.
     std::int64_t max_wait_ns = 5'000'000'000;
     std::int64_t send_timeout_ns = 30'000'000'000;  ///< A client or a leader that reads nothing for so long is closed.
-    std::size_t max_connections = 4096;             ///< Of those that wait or are forwarded.
+    std::uint32_t max_connections = 4096;           ///< Of those that wait or are forwarded.
     std::size_t max_memory_bytes = 256U << 20U;     ///< Of their buffers.
   };
 
   /// `network` must have no other users. `now` is the time of the current poll. Both must outlive this object.
-  Forwarder(io::Network& network, const Now& now, const Options& options)
-      : network_(network), now_(now), options_(options) {}
+  Forwarder(io::Network& network, const Now& now, const Options& options);
 
   /// Names the protocol of the latest listener.
   void set_protocol(std::string_view name) { listeners_.back().protocol = name; }
@@ -63,21 +70,23 @@ class Forwarder final : public io::Network {
   /// Also closes the forwarded connections, after a short time for their last replies.
   void stop_listening() override;
   std::span<const io::NetworkEvent> poll() override;
-  void send(io::ConnectionId id, std::span<const std::byte> bytes) override { network_.send(id, bytes); }
-  std::size_t try_send(io::ConnectionId id, const io::SendParts& parts) override {
-    return network_.try_send(id, parts);
-  }
+  void send(io::ConnectionId id, std::span<const std::byte> bytes) override;
+  std::size_t try_send(io::ConnectionId id, const io::SendParts& parts) override;
   void pause(io::ConnectionId id) override { network_.pause(id); }
   void resume(io::ConnectionId id) override { network_.resume(id); }
   void close(io::ConnectionId id) override { network_.close(id); }
   /// For a connection that a follower has forwarded, returns the addresses that the follower saw.
   io::Endpoints endpoints(io::ConnectionId id) override;
-  int socket_of(io::ConnectionId id) override { return network_.socket_of(id); }
+  int socket_of(io::ConnectionId id) override { return sockets_.socket_of(id); }
   std::optional<Descriptor> release_listener(std::uint32_t index) override { return network_.release_listener(index); }
+  /// Does not hand over a forwarded connection.
   std::optional<Descriptor> release(io::ConnectionId id, std::string& input) override {
-    return network_.release(id, input);
+    return forwarded_.contains(id) ? Descriptor() : sockets_.release(id, input);
   }
-  io::ConnectionId adopt(Descriptor socket) override { return network_.adopt(std::move(socket)); }
+  io::ConnectionId adopt(Descriptor socket) override { return sockets_.adopt(std::move(socket)); }
+
+  /// Call when a client that this member serves has authenticated. Its follower learns that with the next send.
+  void note_identified(io::ConnectionId id, Principal principal);
 
   /// Returns true once after a poll() has found that another member leads. The caller must then close the connections
   /// that it serves, because their clients cannot choose the leader.
@@ -103,19 +112,17 @@ class Forwarder final : public io::Network {
     std::int64_t send_by_ns = INT64_MAX;
     bool is_paused = false;
     bool is_closing = false;
+    bool ends_with_reset = false;  ///< Strangers could otherwise leave all local ports in TIME-WAIT.
 
     [[nodiscard]] bool is_open() const { return id != io::ConnectionId::none && !is_closing; }
   };
 
   enum class Stage : std::uint8_t {
-    identifying,  ///< The first bytes may be a ForwardingHeader.
-    waiting,      ///< For a leader, or for the next attempt to connect to it.
+    new_client,  ///< It has sent nothing, or what may be the start of a ForwardingHeader.
+    waiting,     ///< For a leader, or for its turn to connect to the leader.
     connecting,
     forwarding,
   };
-
-  /// The number of links of each address_group().
-  using Sources = std::unordered_map<std::string, std::size_t>;
 
   /// A connection that this member does not serve, or not yet. Its input collects in `leader.queued`.
   struct Link {
@@ -123,10 +130,15 @@ class Forwarder final : public io::Network {
     Socket client = {};
     Socket leader = {};
     std::uint32_t listener = 0;
-    Sources::value_type* source = nullptr;
+    ConnectionHolder holder = {};
+    bool has_slot = false;
+    bool uses_tls = false;         ///< Between the members.
+    bool is_in_handshake = false;  ///< It counts in `handshakes_`.
+    TurnLink<Link> turn = {};
+    ForwardedReplyDecoder replies = {};
     std::optional<io::Endpoints> origin = {};  ///< Set if a follower has forwarded the connection.
     std::uint64_t leader_id = 0;               ///< The member to which `leader` connects.
-    std::string header = {};                   ///< The ForwardingHeader for that member.
+    HashSecret leader_key = {};                ///< That member's key for a ForwardingHeader.
     std::int64_t wait_until_ns = 0;
     std::int64_t attempt_ns = 0;      ///< When the next attempt to connect may start, or the current one times out.
     std::int64_t leader_seen_ns = 0;  ///< When `leader_id` was last known to lead.
@@ -134,6 +146,14 @@ class Forwarder final : public io::Network {
     std::size_t memory_bytes = 0;
   };
   using LinkRef = std::list<Link>::iterator;
+
+  /// A connection that a follower has forwarded, and that this member serves.
+  struct Forwarded {
+    io::Endpoints origin;
+    std::optional<Principal> client = {};
+    bool is_client_known = false;  ///< To the follower.
+    std::string sending = {};      ///< The buffer of a send that has a prefix.
+  };
 
   /// Where new connections go.
   enum class Route : std::uint8_t { here, to_leader, unknown };
@@ -143,12 +163,20 @@ class Forwarder final : public io::Network {
   [[nodiscard]] Route choose_route();
   void take(const io::NetworkEvent& event);
   void accept(const io::NetworkEvent& event);
-  [[nodiscard]] bool make_room_for(const std::string& source);
-  void on_received(LinkRef link, bool is_from_client, std::span<const std::byte> bytes);
+  void pass_on(const io::NetworkEvent& event);
+  void on_client_input(LinkRef link, std::string_view bytes);
+  void on_leader_input(Link& link, std::string_view bytes);
   void on_connected(Link& link);
-  void on_closed(LinkRef link, Socket& socket);
-  void identify(LinkRef link);
+  void on_closed(LinkRef link, Socket& socket, std::string_view tls_error);
+  void take_slot(Link& link, ConnectionKind kind);
+  void free_slot(Link& link);
+  void read_header(LinkRef link);
+  void follow_header(LinkRef link, const ForwardingHeader& header);
+  void reject_header(Link& link, const std::string& warning);
+  void dispatch_new(LinkRef link);
   void dispatch(LinkRef link);
+  void connect_waiting();
+  void end_handshake(Link& link);
   void connect_to_leader(LinkRef link);
   void note_failed_attempt(Link& link);
   void serve_here(LinkRef link);
@@ -165,7 +193,9 @@ class Forwarder final : public io::Network {
   void erase(LinkRef link);
   void warn(const std::string& text);
 
-  io::Network& network_;
+  io::Network& sockets_;
+  std::unique_ptr<io::TlsNetwork> tls_;  ///< Null unless the members use TLS.
+  io::Network& network_;                 ///< `tls_` if there is one, and otherwise `sockets_`.
   const Now& now_;
   Options options_;
   std::vector<Listener> listeners_;
@@ -182,9 +212,11 @@ class Forwarder final : public io::Network {
 
   std::list<Link> links_;  ///< A list, because sends in flight point into its elements.
   std::unordered_map<io::ConnectionId, LinkRef> by_socket_;
-  Sources sources_;
-  std::deque<io::ConnectionId> newest_;  ///< The latest connections to the native port, oldest first.
-  std::unordered_map<io::ConnectionId, io::Endpoints> origins_;  ///< Of the forwarded connections that are served here.
+  ConnectionSlots slots_;
+  std::uint64_t last_serial_ = 0;
+  TurnQueue<Link, &Link::turn> to_connect_;
+  std::size_t handshakes_ = 0;
+  std::unordered_map<io::ConnectionId, Forwarded> forwarded_;
   std::size_t memory_bytes_ = 0;
   std::int64_t next_check_ns_ = 0;
   std::int64_t next_warning_ns_ = INT64_MIN;

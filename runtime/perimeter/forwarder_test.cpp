@@ -10,6 +10,8 @@
 #include <string>
 #include <vector>
 
+#include "journal/testing/scratch_directory.hpp"
+#include "runtime/io/testing/test_authority.hpp"
 #include "runtime/perimeter/forwarding_header.hpp"
 #include "runtime/testing/fake_network.hpp"
 
@@ -78,6 +80,13 @@ struct Member {
     return served.begin()->second;
   }
 
+  /// Authenticates the newest connection, and replies to it.
+  void admit_newest(Principal principal) {
+    static const std::string welcome = "welcome";
+    forwarder.note_identified(served.rbegin()->first, principal);
+    forwarder.send(served.rbegin()->first, std::as_bytes(std::span(welcome)));
+  }
+
   void reply(const std::string& bytes) { forwarder.send(served.begin()->first, std::as_bytes(std::span(bytes))); }
 
   Leadership leadership;
@@ -143,7 +152,7 @@ TEST_CASE("the leader believes a client's address only if the header has the rig
   cluster[1].network.set_chunk_bytes(3);
 
   const io::ConnectionId forged = cluster[1].connect(native_port, header.encode({2, 7}) + "request");
-  const io::ConnectionId endless = cluster[1].connect(native_port, "LOCKSTEP-FORWARD/1 " + std::string(300, 'a'));
+  const io::ConnectionId endless = cluster[1].connect(native_port, "LOCKSTEP-FORWARD/2 " + std::string(300, 'a'));
   cluster[1].connect(native_port, header.encode({1, 7}) + "request");
   cluster.run_for(200 * ms);
 
@@ -266,6 +275,101 @@ TEST_CASE("one address cannot keep other clients out of a follower") {
   CHECK(cluster[2].network.is_open(client));
   CHECK(cluster[2].forwarder.connections() == 10);
   CHECK(cluster[1].served.rbegin()->second.client_host == "192.0.2.7");
+}
+
+/// Connects a client to member 2, and lets the leader authenticate it.
+io::ConnectionId sign_in(Cluster& cluster, Principal principal) {
+  const io::ConnectionId client = cluster[2].connect(http_port, "token");
+  cluster.run_for(50 * ms);
+  cluster[1].admit_newest(principal);
+  cluster.run_for(20 * ms);
+  REQUIRE(cluster[2].network.client_reads(client) == "welcome");
+  return client;
+}
+
+TEST_CASE("a stranger takes no slot and no memory of a follower from a client that has authenticated") {
+  for (const std::uint32_t port : {native_port, http_port}) {
+    for (const std::string& input : {std::string(), std::string("x"), std::string(30'000, 'x')}) {
+      Cluster cluster({.max_connections = 10, .max_memory_bytes = 60'000});
+      std::vector<io::ConnectionId> clients;
+      for (int i = 0; i != 10; ++i) clients.push_back(sign_in(cluster, 7));
+
+      for (int i = 0; i != 100; ++i) {
+        cluster[2].network.set_client_host(fmt::format("192.0.2.{}", i));
+        cluster[2].connect(port, input);
+        cluster.run_for(ms);
+      }
+      for (const io::ConnectionId client : clients) CHECK(cluster[2].network.is_open(client));
+      CHECK(cluster[2].forwarder.connections() <= 10 + 4 + 1);
+    }
+  }
+}
+
+TEST_CASE("a follower takes slots from the principal that has the most, although all clients share an address") {
+  Cluster cluster({.max_connections = 10});
+  const io::ConnectionId modest = sign_in(cluster, first_user);
+  for (int i = 0; i != 30; ++i) sign_in(cluster, first_user + 1);
+  CHECK(cluster[2].network.is_open(modest));
+  CHECK(cluster[2].forwarder.connections() == 10);
+}
+
+TEST_CASE("a silent client does not reach the leader at first") {
+  Cluster cluster;
+  cluster[2].connect(http_port, "");
+  cluster.run_for(4900 * ms);
+  CHECK(cluster[1].served.empty());
+
+  cluster.run_for(300 * ms);
+  CHECK(cluster[1].served.size() == 1);
+}
+
+TEST_CASE("a client gets only its own bytes, however the leader's are divided") {
+  const std::string sent = forwarded_reply_prefix(4, {}) + "a\n1\n" + forwarded_reply_prefix(1, {}) + "b" +
+                           forwarded_reply_prefix(2, 7) + "c\n2\nd";
+  for (std::size_t step = 1; step <= sent.size(); ++step) {
+    ForwardedReplyDecoder decoder;
+    std::string output;
+    for (std::size_t at = 0; at < sent.size(); at += step) REQUIRE(decoder.decode(sent.substr(at, step), output));
+    CHECK(output == "a\n1\nbc\n2\nd");
+    CHECK(decoder.client() == 7);
+  }
+
+  for (const std::string& other :
+       {std::string("HTTP/1.1 200 OK\r\n"), std::string("client x\n"), std::string(40, '1')}) {
+    std::string output;
+    CHECK_FALSE(ForwardedReplyDecoder().decode(other, output));
+    CHECK(output.empty());
+  }
+}
+
+TEST_CASE("members with TLS forward many clients at once, in both directions") {
+  const ScratchDirectory scratch;
+  Cluster cluster({.credentials = testing::TestAuthority(scratch.path(), "ca").credentials("member")});
+  const io::ConnectionId client = sign_in(cluster, 7);
+  CHECK(cluster[1].only_served().input == "token");
+
+  const std::string reply(300'000, 'a');
+  cluster[1].reply(reply);
+  for (int i = 0; i != 40; ++i) cluster[2].connect(native_port, "request");
+  cluster.run_for(500 * ms);
+  CHECK(cluster[2].network.client_reads(client) == reply);
+  CHECK(cluster[1].served.size() == 41);
+  CHECK(cluster[1].served.rbegin()->second.input == "request");
+}
+
+TEST_CASE("a leader with TLS serves no connection that is forwarded without it") {
+  const ScratchDirectory scratch;
+  Cluster cluster({.credentials = testing::TestAuthority(scratch.path(), "ca").credentials("member")});
+  const std::string greeting = ForwardingHeader{"tls", {}}.encode({1, 7});
+  const std::string header = ForwardingHeader{"http", {}}.encode({1, 7});
+  for (const std::size_t chunk_bytes : {greeting.size(), std::size_t{1000}}) {
+    cluster[1].network.set_chunk_bytes(chunk_bytes);
+    cluster[1].connect(native_port, header + "request");
+    cluster[1].connect(native_port, greeting + header + "request");
+    cluster.run_for(6000 * ms);
+  }
+  CHECK(cluster[1].served.empty());
+  CHECK(cluster[1].network.open_count() == 0);
 }
 
 TEST_CASE("a stopping follower passes on replies, but no new requests") {

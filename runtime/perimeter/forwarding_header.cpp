@@ -4,13 +4,18 @@
 #include <fmt/format.h>
 #include <openssl/crypto.h>
 
+#include <algorithm>
 #include <span>
 #include <sstream>
+#include <utility>
 
+#include "base/text.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {
 namespace {
+
+constexpr std::string_view client_word = "client ";
 
 std::string with_tag(std::string_view text, const HashSecret& key) {
   return fmt::format("{} {:016x}", text, siphash13(key, std::as_bytes(std::span(text))));
@@ -37,6 +42,42 @@ std::optional<ForwardingHeader> ForwardingHeader::decode(std::string_view line, 
   words >> header.protocol >> header.endpoints.remote.host >> local;
   header.endpoints.local = parse_endpoint(local).value_or(io::Endpoint{});
   return header;
+}
+
+std::string forwarded_reply_prefix(std::size_t bytes, std::optional<Principal> client) {
+  return client ? fmt::format("{}{}\n", client_word, *client) : fmt::format("{}\n", bytes);
+}
+
+bool ForwardedReplyDecoder::decode(std::string_view input, std::string& output) {
+  constexpr std::size_t max_line_bytes = 32;
+  while (!input.empty() && !client_) {
+    const std::string_view data = input.substr(0, remaining_bytes_);
+    output += data;
+    input.remove_prefix(data.size());
+    remaining_bytes_ -= data.size();
+
+    const std::size_t newline = input.find('\n');
+    line_ += input.substr(0, std::min(newline, max_line_bytes));
+    if (line_.size() >= max_line_bytes) return false;
+    if (newline == std::string_view::npos) return true;
+
+    input.remove_prefix(newline + 1);
+    if (!take_line()) return false;
+  }
+
+  output += input;
+  return true;
+}
+
+bool ForwardedReplyDecoder::take_line() {
+  const std::string line = std::exchange(line_, {});
+  if (line.starts_with(client_word)) {
+    client_ = parse_decimal<Principal>(line.substr(client_word.size()));
+    return client_.has_value();
+  }
+
+  remaining_bytes_ = parse_decimal<std::size_t>(line).value_or(0);
+  return remaining_bytes_ != 0;
 }
 
 }  // namespace lockstep

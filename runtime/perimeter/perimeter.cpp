@@ -26,7 +26,7 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       network_(authenticator_.network()),
       options_(options),
       budget_(options.budget),
-      connections_(options.max_connections + closing_slots,
+      connections_(options.shares.slots.max_connections + ConnectionSlots::max_extra_slots + closing_slots,
                    base_route(options.node, options.index, options.route_seed)),
       shares_(connections_, options.shares),
       intake_(application, std::move(destinations), options.max_payload_bytes),
@@ -232,21 +232,28 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
     return nullptr;
   }
 
-  if (shares_.is_full(options_.max_connections)) {
-    for (Connection* const victim : shares_.slot_victims()) {
-      metrics_.connections_rejected_total.add();
-      closer_.close(*victim);
-    }
-  }
-
   const ClientOrigin origin = shares_.add(*connection, network_.endpoints(id).remote.host, now_.steady_ns);
   connection->identity = authenticator_.admit(origin, /*is_local=*/ipc_ != nullptr && ipc_->is_local(id));
   connection->set_protocol(codec);
   metrics_.connections_total.add();
 
+  take_slot(*connection);
   update_timeout(*connection, /*has_finished_frame=*/true);
   closer_.limit_memory(*connection);
   return connection->is_closed() ? nullptr : connection;
+}
+
+/// Counts a connection that is new, or whose client has signed in or out.
+[[gnu::noinline]] void Perimeter::take_slot(Connection& connection) {
+  if (connection.is_closed()) return;
+
+  for (Connection* const victim : shares_.take_slot(connection)) {
+    metrics_.connections_rejected_total.add();
+    closer_.close(*victim);
+  }
+
+  if (forwarder_ != nullptr && connection.identity.is_authenticated())
+    forwarder_->note_identified(connection.id(), connection.identity.principal());
 }
 
 /// Continues whatever has waited for the client to read its replies.
@@ -355,7 +362,10 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   scheduler_.set_wait(connection, Wait::none);
 }
 
+/// Call after each step that may have changed the connection's input or identity.
 void Perimeter::update_timeout(Connection& connection, bool has_finished_frame) {
+  if (ClientShares::needs_other_slot(connection)) [[unlikely]]
+    take_slot(connection);
   if (timeouts_.update(connection, has_finished_frame, now_.steady_ns)) return;
 
   metrics_.overdue_total.add();

@@ -63,18 +63,17 @@ class Perimeter final : public Agent {
   struct Options {
     bool serves_ipc = false;                            ///< Allows a local listener, for shared-memory clients.
     std::optional<Forwarder::Options> forwarding = {};  ///< Set if the members may stand behind one address.
-    std::uint32_t max_connections = 10'000;
-    std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
-    std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
-    std::int64_t linger_ns = 2'000'000'000;          ///< Time allowed to flush output before closing.
-    std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame, handshake or send.
+    std::size_t max_output_bytes = 16U << 20;           ///< A client with more unsent output is disconnected.
+    std::size_t max_payload_bytes = 64U << 10;          ///< Maximum payload size of one client message.
+    std::int64_t linger_ns = 2'000'000'000;             ///< Time allowed to flush output before closing.
+    std::int64_t frame_timeout_ns = 30'000'000'000;     ///< Time allowed to complete a frame, handshake or send.
     /// A longer time between two polls means that the process was suspended, and that input may have waited as long.
     std::int64_t max_poll_gap_ns = INT64_MAX;
     std::size_t max_subscriptions = 65'536;  ///< The size of each pool of Subscriptions.
     PollBudget::Limits budget = {};
     bool converts_on_threads = false;  ///< See ConversionRunner.
     CodecLimits codec;
-    ClientShares::Limits shares;
+    ClientShares::Limits shares = {.slots = {.max_connections = 10'000}};
     const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
     TokenChannel* tokens = nullptr;        ///< Required if `access` has a JWKS file.
     const BlockedPrincipals* blocked = nullptr;  ///< If null, no principal is blocked.
@@ -142,6 +141,7 @@ class Perimeter final : public Agent {
   // Requests.
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
+  void take_slot(Connection& connection);
   void resume_after_send(Connection& connection);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
   void feed(Connection& connection, std::span<const std::byte> bytes);

@@ -154,6 +154,7 @@ HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest
 HttpResponse AdminServer::answer(const AdminHandlers& handlers, const HttpRequest& request) {
   const auto rejection = access_.reject(request);
   HttpResponse response = rejection ? *rejection : route(handlers, request);
+  response.is_for_operator = access_.has_token(request);
   const bool is_change = !rejection && request.method == "POST";
   log(is_change ? LogLevel::info : LogLevel::debug, "admin", "{:?} from {} host: status {}",
       request.method + " " + request.path, request.is_local ? "this" : "another", response.status);

@@ -175,6 +175,28 @@ TEST_CASE("a listen queue full of stalled clients does not lock out an operator"
   CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
 }
 
+TEST_CASE("strangers that read slowly neither lock out a probe nor interrupt an operator") {
+  const std::string large(32 << 20, 'a');  // More than the sockets can buffer.
+  const auto page = [](auto...) { return std::string(8 << 20, 'a'); };
+  const auto server =
+      must(start_server({}, {.metrics = page, .status = page, .hash = [&] { return large; }, .snapshot = {}},
+                        {.connection = 1h, .response = 1h}));
+  const std::string token = must(read_admin_token(token_directory() + "/admin.token"));
+  const auto get = [&](const std::string& path, const std::string& fields) {
+    Descriptor client(idle_client(server->endpoint(), "GET " + path + " HTTP/1.0\r\n" + fields + "\r\n"));
+    REQUIRE(becomes_readable(client, patience_ms));
+    return client;
+  };
+
+  std::vector<Descriptor> strangers;
+  for (int i = 0; i < 40; ++i) strangers.push_back(get("/metrics", ""));
+  const Descriptor reader = get("/hash", "Authorization: Bearer " + token + "\r\n");
+  for (int i = 0; i < 80; ++i) strangers.push_back(get("/metrics", ""));
+
+  std::vector<char> response(large.size());
+  CHECK(::recv(reader.get(), response.data(), response.size(), MSG_WAITALL) == std::ssize(large));
+}
+
 TEST_CASE("the admin server decodes parameters and reports errors by status code") {
   const auto server = echo_server();
   const auto reply_to = [&](const std::string& request, const std::string& form = "") {

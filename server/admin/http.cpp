@@ -26,6 +26,7 @@
 #include <system_error>
 #include <vector>
 
+#include "base/connection_slots.hpp"
 #include "base/host_limits.hpp"
 #include "clients/cpp/socket.hpp"
 #include "runtime/io/sockets.hpp"
@@ -56,6 +57,14 @@ std::string remote_host_of(int socket) {
   const auto [local, remote] = io::endpoints_of(socket);
   if (remote.port == 0) return "unknown";  // The connection was reset. Its request must not count as local.
   return is_loopback(remote) || remote.host == local.host ? "" : address_group(remote.host);
+}
+
+/// Until the server sends data, tcpi_last_data_sent counts from the TCP handshake.
+std::chrono::milliseconds time_in_listen_queue(int socket) {
+  tcp_info info{};
+  socklen_t bytes = sizeof info;
+  ::getsockopt(socket, IPPROTO_TCP, TCP_INFO, &info, &bytes);
+  return std::chrono::milliseconds(info.tcpi_last_data_sent);
 }
 
 /// Removes and returns the text up to the first `separator`, which is dropped.
@@ -251,8 +260,8 @@ std::string response_header(const HttpResponse& response) {
 /// One client. Its thread shuts the socket down after the response, which the acceptor sees as a hangup.
 class HttpServer::Connection {
  public:
-  Connection(HttpServer& server, int socket, std::string remote_host)
-      : server_(server), socket_(socket), remote_host_(std::move(remote_host)) {}
+  Connection(HttpServer& server, int socket, std::uint64_t serial)
+      : server_(server), socket_(socket), serial_(serial), remote_host_(remote_host_of(socket)) {}
   Connection(const Connection&) = delete;
   Connection& operator=(const Connection&) = delete;
   /// Waits for the handler, if it is running.
@@ -280,30 +289,41 @@ class HttpServer::Connection {
     return has_started();
   }
 
-  /// Stops reading if the connection has exceeded HttpTimeouts::crowded. If the request is already complete, the client
-  /// still gets the response. Returns true if this call stopped it.
-  bool stop_reading_if_slow() {
-    tcp_info info{};
-    socklen_t bytes = sizeof info;
-    if (is_reading_) ::getsockopt(descriptor(), IPPROTO_TCP, TCP_INFO, &info, &bytes);
-    // Use tcpi_last_data_sent as the connection's age: until the server sends data, it counts from the TCP handshake.
-    if (info.tcpi_last_data_sent < server_.timeouts_.crowded.count()) return false;
-    is_reading_ = false;
-    shut_down(SHUT_RD);
-    return true;
+  /// While its handler runs, a connection counts as identified, because the handler decides that.
+  ConnectionHolder holder() const {
+    const Stage stage = stage_.load(std::memory_order_relaxed);
+    const bool is_identified = stage == Stage::handling || stage == Stage::responding_to_operator;
+    const std::uint64_t steps = (has_started() ? 1U : 0U) + (stage != Stage::reading ? 1U : 0U);
+    return {{.id = serial_, .source = std::hash<std::string>{}(remote_host_), .uses = steps},
+            is_identified ? ConnectionKind::identified : ConnectionKind::stranger};
   }
+
+  /// A request that has arrived in full still has HttpTimeouts::crowded to reach its handler.
+  void evict_unless_new() {
+    const SteadyClock::time_point now = SteadyClock::now();
+    if (now < opened_ + server_.timeouts_.crowded) return;
+
+    evicted_until_ = now + server_.timeouts_.crowded;
+    shut_down(stage_.load(std::memory_order_relaxed) == Stage::reading ? SHUT_RD : SHUT_RDWR);
+  }
+  bool is_evicted() const { return evicted_until_ != client::Deadline::max(); }
 
   void shut_down(int directions) const { ::shutdown(descriptor(), directions); }
   int descriptor() const { return socket_.descriptor(); }
   /// Returns when the acceptor must end the connection. The thread itself limits the time of a response.
   client::Deadline deadline() const {
-    return is_responding_.load(std::memory_order_relaxed) ? client::Deadline::max() : deadline_;
+    const Stage stage = stage_.load(std::memory_order_relaxed);
+    if (stage == Stage::responding_to_operator) return client::Deadline::max();
+    if (stage == Stage::responding_to_stranger) return evicted_until_;
+    return stage == Stage::handling ? deadline_ : std::min(deadline_, evicted_until_);
   }
-  const std::string& remote_host() const { return remote_host_; }
+  std::uint64_t serial() const { return serial_; }
   bool has_started() const { return thread_.has_value(); }
   bool is_finished() const { return !thread_ || is_done_.load(std::memory_order_relaxed); }
 
  private:
+  enum class Stage : std::uint8_t { reading, handling, responding_to_stranger, responding_to_operator };
+
   static void* run(void* argument) {
     Connection& self = *static_cast<Connection*>(argument);
     try {
@@ -322,8 +342,10 @@ class HttpServer::Connection {
       LOCKSTEP_TRY(stream.write("HTTP/1.1 100 Continue\r\n\r\n"));
     if (received) received = stream.read();
     if (received) {
+      stage_.store(Stage::handling, std::memory_order_relaxed);
       const HttpResponse response = answer(decode_request(stream.message()));
-      is_responding_.store(true, std::memory_order_relaxed);
+      stage_.store(response.is_for_operator ? Stage::responding_to_operator : Stage::responding_to_stranger,
+                   std::memory_order_relaxed);
       stream.extend_by_progress(server_.timeouts_.response);
       LOCKSTEP_TRY(stream.write(response_header(response)));
       return stream.message().method() == beast::http::verb::head ? HttpOutcome{} : stream.write(response.body);
@@ -346,13 +368,15 @@ class HttpServer::Connection {
 
   HttpServer& server_;
   client::ClientSocket socket_;
+  const std::uint64_t serial_;
   const std::string remote_host_;
+  const SteadyClock::time_point opened_ = SteadyClock::now() - time_in_listen_queue(descriptor());
   const client::Deadline deadline_ = SteadyClock::now() + server_.timeouts_.connection;
+  client::Deadline evicted_until_ = client::Deadline::max();
   bool is_encrypted_ = false;
-  bool is_reading_ = true;
-  std::optional<pthread_t> thread_;         // Empty until the first byte arrives.
-  std::atomic<bool> is_responding_{false};  // Relaxed: it publishes no other data.
-  std::atomic<bool> is_done_{false};        // Relaxed: it only says that joining the thread will not block.
+  std::optional<pthread_t> thread_;           // Empty until the first byte arrives.
+  std::atomic<Stage> stage_{Stage::reading};  // Relaxed: it publishes no other data.
+  std::atomic<bool> is_done_{false};          // Relaxed: it only says that joining the thread will not block.
 };
 
 /// Accepts connections and limits their number and lifetime. A connection ends at its deadline even if its handler is
@@ -365,7 +389,7 @@ class HttpServer::Acceptor {
   void run() {
     for (;;) {
       closed_.remove_if([](const Connection& connection) { return connection.is_finished(); });
-      if (is_full()) end_slowest_request();
+      if (!has_free_slot() && has_waiting_client()) evict_strangers();
       // Sockets with an event mask of 0 are watched only for a hangup or an error, which poll(2) always reports.
       std::vector<pollfd> polled;
       for (const Connection& connection : open_)
@@ -382,49 +406,56 @@ class HttpServer::Acceptor {
   }
 
  private:
-  bool is_full() const { return open_.size() >= http_connection_limit(); }
+  /// An evicted connection has no slot, so that the next client need not wait for its thread.
+  bool has_free_slot() const {
+    return std::ranges::count(open_, false, &Connection::is_evicted) < http_connection_limit();
+  }
+  bool is_full() const { return !has_free_slot() || open_.size() >= 2 * std::size_t{http_connection_limit()}; }
 
   void update(std::list<Connection>::iterator connection, short events) {
     if (events == 0 && SteadyClock::now() < connection->deadline()) return;
     const auto is_blocked = [](const Connection& closed) { return !closed.is_finished(); };
-    const bool has_spare_thread = std::ranges::count_if(closed_, is_blocked) < 3 * http_connection_limit();
+    const bool has_spare_thread = std::ranges::count_if(closed_, is_blocked) < 2 * http_connection_limit();
     if (events == POLLIN && has_spare_thread && connection->start()) return;
     connection->shut_down(SHUT_RDWR);
     closed_.splice(closed_.end(), open_, connection);
   }
 
-  /// Makes room for a waiting client, at the expense of the oldest slow one.
-  void end_slowest_request() {
+  bool has_waiting_client() const {
+    pollfd polled{server_.listener_.get(), POLLIN, 0};
+    return ::poll(&polled, 1, 0) == 1;
+  }
+
+  void evict_strangers() {
+    std::vector<ConnectionHolder> holders;
+    for (const Connection& connection : open_)
+      if (!connection.is_evicted()) holders.push_back(connection.holder());
+
+    const std::vector<std::uint64_t> victims = ConnectionSlots({}).choose_victims(ConnectionKind::stranger, holders);
     for (Connection& connection : open_)
-      if (connection.stop_reading_if_slow()) return;
+      if (std::ranges::binary_search(victims, connection.serial())) connection.evict_unless_new();
   }
 
   int timeout_ms() const {
     if (is_full() || !closed_.empty()) return 10;
-    for (const Connection& connection : open_)
-      if (const client::Deadline at = connection.deadline(); at != client::Deadline::max())
-        return client::poll_timeout_ms(at);
-    return -1;
-  }
 
-  bool exceeds_share(const std::string& remote_host) const {
-    const std::ptrdiff_t quarter = http_connection_limit() / 4;
-    const auto from = [&](const std::string& host) {
-      return std::ranges::count(open_, host, &Connection::remote_host);
-    };
-    return !remote_host.empty() && (from(remote_host) >= quarter || std::ssize(open_) - from("") >= 3 * quarter);
+    client::Deadline next = client::Deadline::max();
+    for (const Connection& connection : open_) next = std::min(next, connection.deadline());
+    return next == client::Deadline::max() ? -1 : client::poll_timeout_ms(next);
   }
 
   void accept_one() {
     Descriptor accepted(::accept4(server_.listener_.get(), nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
     if (!accepted.is_open()) {
       if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
-    } else if (std::string host = remote_host_of(accepted.get()); !exceeds_share(host)) {
-      open_.emplace_back(server_, accepted.release(), std::move(host));
+    } else {
+      ++last_serial_;
+      open_.emplace_back(server_, accepted.release(), last_serial_);
     }
   }
 
   HttpServer& server_;
+  std::uint64_t last_serial_ = 0;
   std::list<Connection> open_;    // Oldest first.
   std::list<Connection> closed_;  // Their threads may still be running.
 };

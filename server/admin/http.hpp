@@ -42,20 +42,21 @@ struct HttpResponse {
   std::string body = {};
   const char* content_type = "text/plain";
   const char* location = nullptr;  ///< The target of a redirect.
+  bool is_for_operator = false;    ///< The request had a valid token, so strangers cannot interrupt the response.
 };
 
 struct HttpTimeouts {
   std::chrono::milliseconds connection{2000};  ///< The time for the request and its handler.
-  /// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
+  /// While all connections are in use, a stranger may be evicted after this time. Time spent in the listen queue
   /// counts.
-  std::chrono::milliseconds crowded{500};
+  std::chrono::milliseconds crowded{200};
   std::chrono::milliseconds response{10'000};  ///< The time for each 4 KiB of the response.
 };
 
 /// Tolerates slow and idle clients. Each connection gets its own thread and a limited time. Up to 64 connections
-/// are served at once; others wait in the listen queue. Remote hosts together may use at most three quarters of the
-/// connections, and a single remote host one quarter. A header larger than 32 KiB results in status 431, and a body
-/// larger than 4 KiB in status 413.
+/// are served at once. A further one evicts a stranger by the rules of ConnectionSlots, and waits in the listen queue
+/// until that is possible. A header larger than 32 KiB results in status 431, and a body larger than 4 KiB in status
+/// 413.
 class HttpServer {
  public:
   /// Called concurrently, on one thread per connection, and may block. An exception results in status 500.

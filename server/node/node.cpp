@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/connection_slots.hpp"
 #include "base/log.hpp"
 #include "runtime/perimeter/forwarder.hpp"
 #include "server/admin/metrics.hpp"
@@ -92,8 +93,8 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   for (auto& reactor : reactors) {
     const bool is_first = &reactor == &reactors[0];
     // Reserve extra connections so that clients cannot crowd out peers.
-    const std::uint32_t client_sockets =
-        may_forward(config) ? 2 * (config.max_connections + Forwarder::spare_connections) : config.max_connections;
+    const std::uint32_t clients = config.max_connections + ConnectionSlots::max_extra_slots;
+    const std::uint32_t client_sockets = may_forward(config) ? 2 * (clients + Forwarder::spare_connections) : clients;
     reactor = LOCKSTEP_TRY(make_reactor({.max_connections = client_sockets + cluster::PeerMesh::max_peer_connections,
                                          .changes_owner = is_first && layout.is_shared(),
                                          .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));

@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/connection_slots.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "protocols/http/http_codec.hpp"
@@ -234,7 +235,7 @@ class ServingNode final : public Node {
   const NodeConfig& config_;
   const std::uint32_t first_with_clients_ = config_.first_thread_with_clients();
   ClientEndpoints endpoints_;
-  std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
+  std::shared_ptr<ConnectionSlots::Totals> connection_totals_ = std::make_shared<ConnectionSlots::Totals>();
   bool started_ = false;
   // True if the node stops so that the next release can take over. Set before the threads are told to stop.
   bool is_switching_ = false;
@@ -423,7 +424,6 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.rates = rates_;
   if (tokens_ != nullptr) options.tokens = &tokens_->add_channel(env_.clock.steady_ns());
   options.serves_ipc = index == first_with_clients_ && !config_.ipc.empty();
-  options.max_connections = config_.max_connections;
   options.max_subscriptions = config_.max_subscriptions;
   options.budget.clock = &env_.clock;
   if (config_.poll_budget_bytes != 0) options.budget.bytes = config_.poll_budget_bytes;
@@ -431,16 +431,19 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_poll_gap_ns = max_key_wait_ns(state_->genesis());
   options.max_output_bytes = config_.output_limit_bytes;
-  options.shares.node_count = connection_count_;
   const std::uint32_t client_threads = config_.perimeters - first_with_clients_;
   options.shares.memory_bytes = config_.client_memory_bytes / client_threads;
-  options.shares.reserved_connections = config_.max_connections / 2 / client_threads;
+  options.shares.slots = {.max_connections = config_.max_connections,
+                          .reserved_connections = config_.max_connections / 2 / client_threads,
+                          .totals = connection_totals_};
   if (index >= first_with_clients_)
-    options.shares.guaranteed_connections = ClientShares::guarantee_of(config_.max_connections, client_threads);
+    options.shares.slots.guaranteed_connections =
+        ConnectionSlots::guarantee_of(config_.max_connections, client_threads);
   if (may_forward(config_) && index >= first_with_clients_)
     options.forwarding = {.leadership = &member_.leadership(),
                           .self = member_.self(),
                           .key = forwarding_key_,
+                          .credentials = member_.credentials(),
                           .max_wait_ns = std::int64_t{std::max(config_.election_ms, 1000U)} * 5'000'000,
                           .send_timeout_ns = options.frame_timeout_ns,
                           .max_connections = config_.max_connections / client_threads + Forwarder::spare_connections,

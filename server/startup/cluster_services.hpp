@@ -87,6 +87,8 @@ class ClusterServices {
   [[nodiscard]] Leadership& leadership() { return leadership_; }
   /// Returns the earliest expiry in the certificate chain as Unix time, or nullopt without TLS.
   [[nodiscard]] std::optional<std::int64_t> certificate_expiry_s() const;
+  /// Returns what the members use for mutual TLS, or nullopt without TLS.
+  [[nodiscard]] const std::optional<io::TlsCredentials>& credentials() const { return credentials_; }
   /// Reads the TLS files again, for new connections. Thread-safe.
   [[nodiscard]] Result<void> reload_certificate() { return credentials_ ? credentials_->reload() : Result<void>{}; }
   /// Returns this member's entry in [cluster] members. Call after join().

@@ -52,6 +52,7 @@ end_to_end = {
   'cluster/memory': [ledgers, lockstep],
   'cluster/monitoring': [poison],
   'cluster/one_address': [bank, kv, lockstep, bank_client],
+  'cluster/strangers': [bank],
   'cluster/perimeters': [bank, lockstep, bank_client],
   'cluster/poison': [poison, lockstep],
   'cluster/poison_cluster': [poison, lockstep],

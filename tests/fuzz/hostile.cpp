@@ -48,7 +48,7 @@ class ClientVictim {
     PerimeterFixture::Options made;
     made.pool = {.buffers = 4, .max_batch_bytes = 8192, .executors = 1, .last_index = 0};
     made.perimeter.max_payload_bytes = 2048;
-    made.perimeter.max_connections = 4;
+    made.perimeter.shares.slots.max_connections = 4;
     made.perimeter.max_output_bytes = 1U << 18;
     made.perimeter.codec.max_in_flight = 32;
     return made;

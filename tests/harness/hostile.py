@@ -333,7 +333,7 @@ class Flood:
         self._port, self._attack, self._token = port, getattr(self, kind), token
         self._count = {"handshakes": 8 * connections, "mass_resets": 1}.get(kind, connections)
         self._bursts, self._unsent = {}, {}
-        self.sent_bytes = self.ended_connections = 0
+        self.sent_bytes = self.opened = self.ended_connections = 0
 
     def __enter__(self):
         return self
@@ -350,6 +350,7 @@ class Flood:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 128 << 10)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._bursts[connection], self._unsent[connection] = self._attack(connection), b""
+            self.opened += 1
         for connection, bursts in list(self._bursts.items()):
             with self._end_on_error(connection):
                 self._unsent[connection] = self._unsent[connection] or next(bursts)
@@ -432,7 +433,7 @@ class Flood:
                 source = f"127.1.{number // 250}.{1 + number % 250}", 0
                 each = sockets.enter_context(socket.create_connection(("127.0.0.1", self._port), timeout_s, source))
                 each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                self.ended_connections += 1
+                self.opened += 1
                 if number % 10 == 0:
                     with contextlib.suppress(ConnectionError):
                         self._websocket(each)

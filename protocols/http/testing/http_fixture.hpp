@@ -113,7 +113,7 @@ struct HttpFixture : PerimeterFixture {
     Options made{.leadership = leadership, .application = &application<drawing::Canvas>()};
     made.pool.max_batch_bytes = 8192;
     made.perimeter.max_payload_bytes = 2048;
-    made.perimeter.max_connections = 64;
+    made.perimeter.shares.slots.max_connections = 64;
     made.perimeter.codec.cluster_tag = cluster_tag;
     made.perimeter.codec.max_key_wait_ns = 1'000'000'000;
     made.perimeter.rates = std::move(rates);

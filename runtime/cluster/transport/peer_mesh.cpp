@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/connection_slots.hpp"
 #include "base/log.hpp"
 #include "runtime/io/sockets.hpp"
 
@@ -243,16 +244,21 @@ void PeerMesh::dial(Peer& peer) {
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
 
+/// Each member has a connection of its own, so only strangers share slots.
+void PeerMesh::evict_strangers() {
+  std::vector<ConnectionHolder> holders;
+  for (const auto& each : unauthenticated_) holders.push_back({each->usage, ConnectionKind::stranger});
+
+  const auto id_of = [](const auto& each) { return each->usage.id; };
+  for (const std::uint64_t victim : ConnectionSlots({}).choose_victims(ConnectionKind::stranger, holders))
+    drop(**std::ranges::find(unauthenticated_, victim, id_of), "too many unauthenticated connections");
+}
+
 [[gnu::noinline]] void PeerMesh::accept(io::ConnectionId id) {
   if (is_disconnected_) return network_.close(id);
 
-  while (unauthenticated_.size() >= max_unauthenticated) {
-    std::vector<SlotHolder> holders;
-    for (const auto& each : unauthenticated_) holders.push_back(each->usage);
-    const std::uint64_t victim = choose_slot_victims(std::move(holders)).front().id;
-    drop(**std::ranges::find(unauthenticated_, victim, [](const auto& each) { return each->usage.id; }),
-         "too many unauthenticated connections");
-  }
+  while (unauthenticated_.size() >= max_unauthenticated) evict_strangers();
+
   unauthenticated_.push_back(make_connection(id, PeerSide::acceptor, 0));
   const std::string host = address_group(network_.endpoints(id).remote.host);
   unauthenticated_.back()->usage = {++accepted_, siphash13(options_.hash_secret, std::as_bytes(std::span(host)))};

@@ -225,6 +225,7 @@ class PeerMesh {
   [[nodiscard]] Connection* find(io::ConnectionId id);
   std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialed);
   void dial(Peer& peer);
+  void evict_strangers();
   void accept(io::ConnectionId id);
   void take_event(const io::NetworkEvent& event, PeerHandler& handler);
   [[nodiscard]] Result<void> deliver(consensus::NodeId node, const PeerChannel::Frame& frame, PeerHandler& handler);

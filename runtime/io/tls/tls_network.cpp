@@ -79,12 +79,12 @@ struct TlsNetwork::Session {
   bool sending = false;               ///< A send is in flight on the underlying network.
 };
 
-TlsNetwork::TlsNetwork(Network& network, TlsCredentials credentials)
-    : network_(network), credentials_(std::move(credentials)) {}
+TlsNetwork::TlsNetwork(Network& network, TlsCredentials credentials, Coverage coverage)
+    : network_(network), credentials_(std::move(credentials)), coverage_(coverage) {}
 
 TlsNetwork::~TlsNetwork() = default;
 
-void TlsNetwork::begin(ConnectionId id, bool dials) {
+TlsNetwork::Session& TlsNetwork::begin(ConnectionId id, bool is_client) {
   auto session = std::make_unique<Session>();
   session->ssl.reset(SSL_new(credentials_.context().get()));
   LOCKSTEP_ASSERT(session->ssl != nullptr, "OpenSSL is out of memory");
@@ -92,11 +92,35 @@ void TlsNetwork::begin(ConnectionId id, bool dials) {
   SSL_set_bio(session->ssl.get(), bio, bio);  // Takes ownership.
   if (requests_certificates_) SSL_set_verify(session->ssl.get(), SSL_VERIFY_PEER, nullptr);
   session->in_client_handshake = serves_clients_;
-  if (dials)
+  if (coverage_ == Coverage::chosen) SSL_set_mode(session->ssl.get(), SSL_MODE_RELEASE_BUFFERS);
+  if (is_client)
     SSL_set_connect_state(session->ssl.get());
   else
     SSL_set_accept_state(session->ssl.get());
-  sessions_[id] = std::move(session);
+  return *sessions_.insert_or_assign(id, std::move(session)).first->second;
+}
+
+void TlsNetwork::start_client(ConnectionId id) {
+  discard_plaintext(id);
+  send_hello(id, begin(id, /*is_client=*/true));
+}
+
+void TlsNetwork::start_server(ConnectionId id, std::span<const std::byte> greeting) {
+  discard_plaintext(id);
+  Session& session = begin(id, /*is_client=*/false);
+  session.write_raw(greeting);
+  push(id, session);
+}
+
+void TlsNetwork::discard_plaintext(ConnectionId id) {
+  for (NetworkEvent& event : events_)
+    if (event.connection == id) event.data = {};
+}
+
+void TlsNetwork::send_hello(ConnectionId id, Session& session) {
+  session.hello_sent = true;
+  SSL_do_handshake(session.ssl.get());
+  push(id, session);
 }
 
 TlsNetwork::Session* TlsNetwork::find(ConnectionId id) {
@@ -113,7 +137,7 @@ Result<Endpoint> TlsNetwork::listen(const Endpoint& at) {
 
 Result<ConnectionId> TlsNetwork::connect(const Endpoint& to) {
   auto id = network_.connect(to);
-  if (id) begin(*id, true);
+  if (id && coverage_ == Coverage::all) begin(*id, /*is_client=*/true);
   return id;
 }
 
@@ -124,8 +148,11 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   // Size the plaintext buffer now, because events will point into it. Allow one extra TLS record per event, because new
   // data may complete a partially received record.
   std::size_t max_bytes = 0;
-  for (const NetworkEvent& event : arrived)
-    if (event.kind == NetworkEventKind::received && !serves_clients_) max_bytes += event.data.size() + record_bytes;
+  for (const NetworkEvent& event : arrived) {
+    if (event.kind != NetworkEventKind::received || serves_clients_) continue;
+    if (coverage_ == Coverage::all || sessions_.contains(event.connection))
+      max_bytes += event.data.size() + record_bytes;
+  }
   if (received_.size() < max_bytes) received_.resize(max_bytes);
   received_bytes_ = 0;
   for (const NetworkEvent& event : arrived) take(event);
@@ -134,7 +161,8 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
 
 void TlsNetwork::take(const NetworkEvent& event) {
   const bool is_new = event.kind == NetworkEventKind::accepted;
-  if (is_new && event.listener != local_listener_) begin(event.connection, false);
+  if (is_new && coverage_ == Coverage::all && event.listener != local_listener_)
+    begin(event.connection, /*is_client=*/false);
   if (is_new || !sessions_.contains(event.connection)) return events_.push_back(event);
   if (event.kind == NetworkEventKind::closed) return end(event);
   Session* const session = find(event.connection);
@@ -146,9 +174,7 @@ void TlsNetwork::take(const NetworkEvent& event) {
     return;
   }
   events_.push_back(event);
-  session->hello_sent = true;
-  SSL_do_handshake(session->ssl.get());
-  push(event.connection, *session);
+  send_hello(event.connection, *session);
 }
 
 std::size_t TlsNetwork::scan_records(ConnectionId id, std::span<const std::byte> bytes, int max_records) {
@@ -296,7 +322,8 @@ void TlsNetwork::push(ConnectionId id, Session& session) {
 void TlsNetwork::finish_send(ConnectionId id, Session& session) {
   session.sending = false;
   session.ciphertext.clear();
-  if (serves_clients_ && session.ciphertext.capacity() > idle_buffer_bytes) session.ciphertext.shrink_to_fit();
+  const bool has_many_sessions = serves_clients_ || coverage_ == Coverage::chosen;
+  if (has_many_sessions && session.ciphertext.capacity() > idle_buffer_bytes) session.ciphertext.shrink_to_fit();
   push(id, session);
   if (session.sending) return;
   if (!session.fault.empty()) return network_.close(id);

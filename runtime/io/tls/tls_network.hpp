@@ -18,6 +18,7 @@
 
 #include <algorithm>
 #include <cstddef>
+#include <cstdint>
 #include <memory>
 #include <string>
 #include <unordered_map>
@@ -30,8 +31,13 @@ namespace lockstep::io {
 
 class TlsNetwork final : public Network {
  public:
+  enum class Coverage : std::uint8_t {
+    all,
+    chosen,  ///< A connection is plain until start_client() or start_server().
+  };
+
   /// `network` must outlive this object and have no other users.
-  TlsNetwork(Network& network, TlsCredentials credentials);
+  TlsNetwork(Network& network, TlsCredentials credentials, Coverage coverage = Coverage::all);
   ~TlsNetwork() override;
   TlsNetwork(const TlsNetwork&) = delete;
   TlsNetwork& operator=(const TlsNetwork&) = delete;
@@ -47,6 +53,14 @@ class TlsNetwork final : public Network {
   Endpoints endpoints(ConnectionId id) override { return network_.endpoints(id); }
   void close(ConnectionId id) override;
   std::optional<Descriptor> release_listener(std::uint32_t index) override { return network_.release_listener(index); }
+
+  // These two functions add TLS to an open, plain connection that has no send in flight. They empty its `received`
+  // events of the last poll(), so that injected plaintext cannot pass for decrypted data (CVE-2011-0411).
+
+  /// Sends the ClientHello. The other side must send nothing until it has received that.
+  void start_client(ConnectionId id);
+  /// Sends `greeting` as plaintext, and then awaits a ClientHello.
+  void start_server(ConnectionId id, std::span<const std::byte> greeting);
 
   /// Makes future handshakes ask the client for a certificate. The client may decline. A browser may prompt its user.
   void request_certificates() { requests_certificates_ = true; }
@@ -75,7 +89,9 @@ class TlsNetwork final : public Network {
   /// Sends are encrypted in chunks of this size to bound buffering.
   static constexpr std::size_t part_bytes = 256U << 10U;
 
-  void begin(ConnectionId id, bool dials);
+  Session& begin(ConnectionId id, bool is_client);
+  void discard_plaintext(ConnectionId id);
+  void send_hello(ConnectionId id, Session& session);
   /// Returns null if the connection is unknown or close() was called.
   [[nodiscard]] Session* find(ConnectionId id);
   void take(const NetworkEvent& event);
@@ -92,6 +108,7 @@ class TlsNetwork final : public Network {
 
   Network& network_;
   TlsCredentials credentials_;
+  Coverage coverage_;
   bool serves_clients_ = credentials_.serves_clients();
   bool requests_certificates_ = false;
   std::uint32_t listeners_ = 0;

@@ -2,17 +2,22 @@
 """Clients reach a cluster only through a load balancer, which passes each connection to the next member."""
 
 import contextlib
+import ctypes
 import itertools
 import json
 import select
 import socket
+import struct
 import threading
+
+import pytest
 
 from node import ExactlyOnceClient, Redis, capture, run, wait_until
 from programs import bank, bank_client, kv
 from support import write_certificate
 
 http_port, resp_port = 8080, 6379
+so_attach_filter = 26
 
 
 class LoadBalancer(contextlib.AbstractContextManager):
@@ -103,6 +108,50 @@ def test_forwarded_request_keeps_tls_and_principal(new_cluster, work):
 
         # Clients must not learn of addresses that they cannot reach.
         assert not json.loads(curl(f"https://{address}/v1", *signed_in)[1])["members"]
+
+
+@pytest.mark.parametrize("members_use_tls", [False, True])
+def test_members_with_tls_forward_no_plaintext(new_cluster, work, members_use_tls):
+    try:
+        tap = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0800))
+    except PermissionError:
+        pytest.skip("reading packets needs CAP_NET_RAW")
+
+    write_certificate("member", "member", "-days", "365")
+    tls = {
+        "cluster.certificate": f"{work}/member.pem",
+        "cluster.certificate_key": f"{work}/member.key",
+        "cluster.authority": f"{work}/member.pem",
+    }
+    cluster = new_cluster(bank, {"clients.forward": True} | (tls if members_use_tls else {}), start=False)
+    addresses = cluster.start_with_http(http_port)
+    leader = cluster.leader()
+
+    # The filter keeps the packets from and to the leader's native port (SO_ATTACH_FILTER in socket(7)).
+    port = cluster.port(leader)
+    program = (
+        (0x28, 0, 0, 20),
+        (0x15, 2, 0, port),
+        (0x28, 0, 0, 22),
+        (0x15, 0, 1, port),
+        (6, 0, 0, 1 << 16),
+        (6, 0, 0, 0),
+    )
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in program))
+    with tap:
+        tap.setsockopt(socket.SOL_SOCKET, so_attach_filter, struct.pack("HP", len(program), ctypes.addressof(code)))
+        tap.bind(("lo", 0x0800))
+        tap.setblocking(False)
+        while select.select([tap], [], [], 0)[0]:
+            tap.recv(1)
+
+        assert balance_after(f"http://{addresses[(leader + 1) % 3]}", "secret-key") == 1
+        packets = b""
+        while select.select([tap], [], [], 0)[0]:
+            packets += tap.recv(1 << 16)
+
+    assert b"LOCKSTEP-FORWARD" in packets
+    assert [text in packets for text in (b"secret-key", b"amount")] == [not members_use_tls] * 2
 
 
 def test_sessions_survive_failovers(new_cluster):

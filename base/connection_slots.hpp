@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Limits the connections of a port. Every listener uses this class: the client ports, a forwarding follower, the peer
+/// port, and the admin and monitoring ports.
+///
+/// A connection is a *stranger* until its other end has proved who it is. One rule protects the others: **a connection
+/// displaces only connections of its own kind.** A stranger therefore never causes the eviction of an identified
+/// connection, whatever their addresses are. Each new client starts as a stranger, so strangers have a few slots beyond
+/// the limit, and identified connections cannot keep a new client out either.
+///
+/// This class counts connections and chooses victims. The caller closes them. Each object belongs to one thread, and
+/// the objects of several threads can share one limit.
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "base/eviction.hpp"
+
+namespace lockstep {
+
+enum class ConnectionKind : std::uint8_t { stranger, identified };
+
+struct ConnectionHolder {
+  SlotHolder usage;
+  ConnectionKind kind = ConnectionKind::stranger;
+};
+
+class ConnectionSlots {
+ public:
+  /// The most slots that strangers have beyond Limits::max_connections, on each thread.
+  static constexpr std::uint32_t max_extra_slots = 32;
+
+  /// The slots that are taken on all threads. Relaxed, because they guard no data.
+  struct Totals {
+    std::atomic<std::uint32_t> all = 0;
+    std::atomic<std::uint32_t> identified = 0;
+  };
+
+  struct Limits {
+    std::uint32_t max_connections = UINT32_MAX;  ///< Of all threads together.
+    /// This many slots always count as taken in `totals`, so that the clients of other threads cannot take them.
+    std::uint32_t guaranteed_connections = 0;
+    /// Holders with SlotHolder::is_reserved are not evicted while this thread has at most this many.
+    std::uint32_t reserved_connections = 0;
+    std::shared_ptr<Totals> totals = std::make_shared<Totals>();
+  };
+
+  explicit ConnectionSlots(Limits limits);
+
+  /// Returns the Limits::guaranteed_connections of each of several threads. A thread can evict only its own
+  /// connections, and a client can choose its thread by trying source ports. The guarantee is therefore an equal share,
+  /// less four standard deviations of the kernel's random assignment.
+  [[nodiscard]] static std::uint32_t guarantee_of(std::uint32_t max_connections, std::uint32_t threads);
+
+  void add(ConnectionKind kind);
+  void remove(ConnectionKind kind);
+
+  /// Returns true if another connection of this kind needs an eviction.
+  [[nodiscard]] bool is_full_for(ConnectionKind kind) const;
+  /// Returns the sorted ids of the connections to close, so that another one of this kind fits. `holders` lists this
+  /// thread's connections. The result may be empty. A large table gives several victims, because listing it is slow.
+  [[nodiscard]] std::vector<std::uint64_t> choose_victims(ConnectionKind kind,
+                                                          const std::vector<ConnectionHolder>& holders) const;
+
+ private:
+  Limits limits_;
+  std::uint32_t all_ = 0;
+  std::uint32_t identified_ = 0;
+};
+
+/// Returns true if a shortage of buffer memory may close only strangers. The last eighth of the limit is for the
+/// handshakes of new clients.
+[[nodiscard]] constexpr bool must_strangers_yield(std::size_t identified_bytes, std::size_t limit_bytes) {
+  return identified_bytes <= limit_bytes / 8 * 7;
+}
+
+}  // namespace lockstep

@@ -285,6 +285,7 @@ threads_tests += files(
   'log/log_fault_test.cpp',
   'log/record_log_test.cpp',
   'perimeter/perimeter_threads_test.cpp',
+  'queries/client_turns_test.cpp',
   'queries/global_queries_test.cpp',
   'ring/byte_ring_test.cpp',
 )

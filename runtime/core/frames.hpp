@@ -207,6 +207,7 @@ struct alignas(16) StreamRead {
   bool is_first = true;
   bool is_query = false;
   QueryVersion seen = {};
+  std::uint64_t client = 0;  ///< The subscriber's TurnTaker::hash.
 };
 
 /// Header of each event in the reply to a stream read. The event's message follows it, padded to 16 bytes.

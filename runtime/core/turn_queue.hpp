@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The queue in which clients wait for a resource of a client I/O thread. Clients take turns, and so do the entries of
+/// The queue in which clients wait for a resource of one thread. Clients take turns, and so do the entries of
 /// each client, so more connections or subscriptions do not give a client more. Clients are hashed to a fixed number of
 /// queues (McKenney, "Stochastic Fairness Queueing", INFOCOM 1990). A stranger may have many addresses, so all clients
 /// that have not authenticated share every second turn.
 ///
-/// The queue is intrusive, and never allocates. Client I/O thread only.
+/// The queue is intrusive, and never allocates. Not thread-safe.
 
 #include <array>
 #include <cstddef>

@@ -75,9 +75,9 @@ inline bool ExecutorAgent::has_input() const {
   return capture_ != nullptr && capture_->is_forced();
 }
 
-/// Returns true if some work can continue only after another thread empties a ring.
+/// Returns true if some work can continue only in a later poll, or after another thread empties a ring.
 inline bool ExecutorAgent::has_blocked_output() const {
-  if (!executor_.router().is_flushed()) return true;
+  if (!executor_.router().is_flushed() || queries_.has_deferred_queries()) return true;
   if (queries_.streams().has_reads() && queries_.streams().has_ready_reads()) return true;
   return capture_ != nullptr && capture_->active();
 }
@@ -236,7 +236,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
   }
   for (std::uint32_t i = 0; i < options.executors; ++i) {
     Executor::Options parts;
-    QueryServer::Options query_parts{.directory = directory_.get(), .synced = &pool_.synced()};
+    QueryServer::Options query_parts{
+        .directory = directory_.get(), .synced = &pool_.synced(), .slice = options.read_slice};
     parts.application = &application_;
     parts.genesis = genesis_;
     parts.index = i;

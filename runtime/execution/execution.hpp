@@ -40,6 +40,7 @@
 #include "runtime/executor/maintenance/corruption_alarm.hpp"
 #include "runtime/executor/sessions/reply_store.hpp"
 #include "runtime/executor/snapshots/snapshot_capture.hpp"
+#include "runtime/queries/client_turns.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -125,6 +126,7 @@ class Execution {
     /// The load of each shard, for Placement::balanced(). If it is empty, the executors get the shards in turn.
     std::vector<std::uint64_t> expected_loads = {};
     std::span<Counter> shard_loads = {};  ///< See Executor::Options.
+    TimeSlice::Limit read_slice = {};     ///< For queries and stream reads.
   };
 
   /// Returns the memory that the constructor allocates for batches and rings.

@@ -100,30 +100,59 @@ TEST_CASE("the connections of one address do not evict an older connection of an
   CHECK(std::ranges::count(victims, distant) == 0);
 }
 
-TEST_CASE("the reads of a client with many subscriptions do not delay those of another") {
-  struct Sink final : StreamSink {
-    std::size_t write_item(Connection&, std::uint64_t, const wire::StreamItem&, std::uint32_t,
-                           std::span<const std::byte>) override {
-      return 0;
+struct SilentSink final : StreamSink {
+  std::size_t write_item(Connection&, std::uint64_t, const wire::StreamItem&, std::uint32_t,
+                         std::span<const std::byte>) override {
+    return 0;
+  }
+  bool write_end(Connection&, std::uint64_t, const wire::ErrorBody&) override { return false; }
+};
+
+/// Returns true if the live query is accepted.
+bool watch(Subscriptions& subscriptions, Connection& connection, std::uint64_t id) {
+  static SilentSink sink;
+  const std::string query = payload_of<GetBalance>(std::uint64_t{6});
+  const Subscriptions::Request request{.id = id,
+                                       .actor = {teller_type, 0, 6},
+                                       .stream = message_id<GetBalance>,
+                                       .query = Subscriptions::LiveQuery{std::as_bytes(std::span(query))}};
+  return !subscriptions.open(connection, request, sink).has_value();
+}
+
+TEST_CASE("the live queries of a closed connection cost its client nothing, unless an executor keeps too many") {
+  PerimeterFixture::Options options;
+  options.perimeter.max_subscriptions = 100;
+  PerimeterFixture fixture(options);
+  Subscriptions& subscriptions = fixture.perimeter.codec_context().subscriptions;
+
+  // The executor answers nothing, and gets 30 more reads from each connection.
+  std::vector<std::uint64_t> held;
+  for (std::uint32_t number = 1; number <= 4; ++number) {
+    Connection connection(io::ConnectionId{number}, RouteId{number}, number);
+    connection.identity = ClientIdentity({}, first_user);
+    std::uint64_t count = 0;
+    while (watch(subscriptions, connection, count)) {
+      ++count;
+      if (count == 30) subscriptions.send_reads();
     }
-    bool write_end(Connection&, std::uint64_t, const wire::ErrorBody&) override { return false; }
-  } sink;
+
+    held.push_back(count);
+    subscriptions.close_all(connection);
+    CHECK(fixture.perimeter.metrics().subscriptions.value() == 0);
+    CHECK_FALSE(subscriptions.has_unsent_reads());
+  }
+  CHECK(held == std::vector<std::uint64_t>{80, 80, 80, 0});
+}
+
+TEST_CASE("the reads of a client with many subscriptions do not delay those of another") {
   Connection greedy(io::ConnectionId{1}, RouteId{1}, 0);
   Connection modest(io::ConnectionId{2}, RouteId{2}, 1);
   greedy.identity = ClientIdentity({}, 1);
   modest.identity = ClientIdentity({}, 2);
   PerimeterFixture fixture;
   Subscriptions& subscriptions = fixture.perimeter.codec_context().subscriptions;
-  const std::string query = payload_of<GetBalance>(std::uint64_t{6});
-  const auto watch = [&](Connection& connection, std::uint64_t id) {
-    const Subscriptions::Request request{.id = id,
-                                         .actor = {teller_type, 0, 6},
-                                         .stream = message_id<GetBalance>,
-                                         .query = Subscriptions::LiveQuery{std::as_bytes(std::span(query))}};
-    REQUIRE_FALSE(subscriptions.open(connection, request, sink).has_value());
-  };
-  for (std::uint64_t id = 1; id <= 2000; ++id) watch(greedy, id);
-  watch(modest, 1);
+  for (std::uint64_t id = 1; id <= 2000; ++id) REQUIRE(watch(subscriptions, greedy, id));
+  REQUIRE(watch(subscriptions, modest, 1));
 
   subscriptions.send_reads();
   fixture.queries.publish();

@@ -27,9 +27,10 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
                             .credit_bytes = request.credit_bytes,
                             .rate = connection.rate.usage(),
                             .client = connection.identity.key(),
-                            .is_reserved = connection.identity.is_reserved(),
+                            .pool = pool_of(connection),
                             .key = {connection.route(), request.id},
                             .taker = shares_.client_of(connection)};
+  subscription.read.client = subscription.taker.hash;
   if (const auto error = request.query ? copy_query(request, subscription) : check_stream(request)) return error;
   if (!application_.actor(request.actor.type)->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
   if (const auto error = unavailability()) return error;
@@ -39,20 +40,16 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
   }
   const auto [entry, is_new] = all_.try_emplace({connection.route(), request.id}, std::move(subscription));
   if (!is_new) return wire::ErrorBody{malformed};
-  ++connection.subscriptions.count_;
   count(entry->second, 1);
-  metrics_.subscriptions.set(all_.size());
   start_read(entry);
   return std::nullopt;
 }
 
 /// Returns the reason why the connection may not hold another subscription, if there is one.
 std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& connection) const {
-  const std::size_t used = connection.identity.is_reserved() ? reserved_ : all_.size() - reserved_;
-  const std::size_t unused = pool_size_ - std::min(used, pool_size_);
-  const auto held = held_.find(connection.identity.key());
-  const bool has_its_share = held != held_.end() && held->second >= std::max<std::size_t>(4 * unused, min_per_client);
-  if (has_its_share || connection.subscriptions.count_ >= max_per_connection)
+  const ClientKey client = connection.identity.key();
+  const bool is_full = has_its_share(client, pool_of(connection)) || has_its_share(client, Pool::ended);
+  if (is_full || connection.subscriptions.count_ >= max_per_connection)
     return wire::ErrorBody{wire::WireError::overload};
   const std::shared_ptr<RateUsage>& rate = connection.rate.usage();
   if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
@@ -60,20 +57,33 @@ std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& conn
   return std::nullopt;
 }
 
+bool Subscriptions::has_its_share(const ClientKey& client, Pool pool) const {
+  const std::size_t unused = pool_size_ - std::min(used_[std::to_underlying(pool)], pool_size_);
+  const auto held = held_.find({client, pool});
+  return held != held_.end() && held->second >= std::max<std::size_t>(4 * unused, min_per_client);
+}
+
 /// Adds `change`, which is 1 or -1, to what the subscription's client holds.
 [[gnu::noinline]] void Subscriptions::count(const Subscription& subscription, int change) {
+  used_[std::to_underlying(subscription.pool)] += static_cast<std::size_t>(change);
+  std::size_t& held = held_[{subscription.client, subscription.pool}];
+  held += static_cast<std::size_t>(change);
+  if (held == 0) held_.erase({subscription.client, subscription.pool});
+  if (subscription.pool == Pool::ended) return;
+
+  subscription.connection->subscriptions.count_ += static_cast<std::uint32_t>(change);
   if (subscription.rate != nullptr)
     subscription.rate->subscriptions.fetch_add(static_cast<std::uint32_t>(change), std::memory_order_relaxed);
-  if (subscription.is_reserved) reserved_ += static_cast<std::size_t>(change);
-  std::size_t& held = held_[subscription.client];
-  held += static_cast<std::size_t>(change);
-  if (held == 0) held_.erase(subscription.client);
+  metrics_.subscriptions.set(used_[std::to_underlying(Pool::reserved)] + used_[std::to_underlying(Pool::shared)]);
 }
 
 [[gnu::noinline]] HolderRanking Subscriptions::rank_holders() const {
   HolderRanking ranking;
   Holding unnamed;
-  for (const auto& [client, held] : held_) {
+  for (const auto& [holder, held] : held_) {
+    const auto& [client, pool] = holder;
+    if (pool == Pool::ended) continue;
+
     if (client.first == anonymous)
       unnamed.amount += held;
     else
@@ -122,6 +132,7 @@ std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
 void Subscriptions::add_credit(Connection& connection, std::uint64_t id, std::uint32_t bytes) {
   const Entry entry = all_.find({connection.route(), id});
   if (entry == all_.end()) return connection.useless.note_fault();
+  if (entry->second.pool == Pool::ended) return;
   entry->second.credit_bytes = std::min(entry->second.credit_bytes + bytes, unlimited_credit);
   schedule(entry);
 }
@@ -129,32 +140,44 @@ void Subscriptions::add_credit(Connection& connection, std::uint64_t id, std::ui
 void Subscriptions::close(Connection& connection, std::uint64_t id) {
   const Entry entry = all_.find({connection.route(), id});
   if (entry == all_.end()) return connection.useless.note_fault();
+  if (entry->second.pool == Pool::ended) return;
   remove(entry);
 }
 
 void Subscriptions::close_all(const Connection& connection) {
   for (Entry entry = all_.lower_bound({connection.route(), 0});
        entry != all_.end() && entry->first.first == connection.route();) {
-    entry->second.connection = nullptr;
+    entry->second.discarded_bytes = 0;  // Nothing on this connection must be resumed.
     remove(entry++);
   }
 }
 
-/// Ends a subscription. If a read is outstanding, the entry stays until that read returns. It counts towards the limits
-/// meanwhile, because the read still uses an executor's resources.
+/// Ends a subscription. If an executor has its read, the entry stays in Pool::ended, and must be removed again.
 void Subscriptions::remove(Entry entry) {
   Subscription& subscription = entry->second;
-  subscription.sink = nullptr;
   blocked_.erase(blocked_key(entry));
-  if (subscription.is_reading) return;
+  cancel_unsent_read(subscription);
   count(subscription, -1);
-  Connection* const connection = subscription.connection;
-  const bool owes_output = subscription.discarded_bytes != 0;
-  all_.erase(entry);
-  metrics_.subscriptions.set(all_.size());
-  if (connection == nullptr) return;
-  --connection->subscriptions.count_;
+
+  Connection* const connection = std::exchange(subscription.connection, nullptr);
+  const bool owes_output = connection != nullptr && subscription.discarded_bytes != 0;
+  if (subscription.is_reading) {
+    subscription.sink = nullptr;
+    subscription.pool = Pool::ended;
+    count(subscription, 1);
+  } else {
+    all_.erase(entry);
+  }
+
   if (owes_output && connection->output.unsent_bytes() == 0) resume(*connection);  // Others may wait for that output.
+}
+
+void Subscriptions::cancel_unsent_read(Subscription& subscription) {
+  const bool is_ready = subscription.turn.is_queued();
+  if (is_ready) ready_.remove(subscription);
+
+  const bool is_paced = paced_.erase({subscription.due_ns, subscription.key}) != 0;
+  if (is_ready || is_paced) subscription.is_reading = false;
 }
 
 void Subscriptions::schedule(Entry entry) {
@@ -208,10 +231,10 @@ bool Subscriptions::has_fallen_behind() {
 
 [[gnu::noinline]] int Subscriptions::send_reads() {
   for (int due = 0; deadline_ns() <= now_ns_ && due != max_reads_per_poll; ++due) {
-    const Entry entry = paced_.top().entry;
-    paced_.pop();
+    const Entry entry = all_.find(paced_.begin()->second);
+    paced_.erase(paced_.begin());
     entry->second.is_reading = false;
-    entry->second.sink != nullptr ? schedule(entry) : remove(entry);
+    schedule(entry);
   }
   int sent = 0;
   for (; !ready_.empty() && sent != max_reads_per_poll; ++sent) {
@@ -299,7 +322,8 @@ void Subscriptions::take_result(Entry entry, const StreamPage& page, std::span<c
   if (!has_run) return schedule(entry);
   subscription.read.seen = page.seen;
   subscription.is_reading = true;
-  paced_.push({now_ns_ + subscription.interval_ns, entry});
+  subscription.due_ns = now_ns_ + subscription.interval_ns;
+  paced_.emplace(subscription.due_ns, subscription.key);
 }
 
 /// Moves the subscription to the end of a page. Sends the item that precedes the page's events, or a heartbeat if one

@@ -10,15 +10,16 @@
 /// also waits for the client's interval.
 ///
 /// The principals of the credentials file have one pool of subscriptions, and all other clients have another. A client
-/// may hold four times as many as its pool has free (a dynamic threshold, as in reply_store.hpp).
+/// may hold four times as many as its pool has free (a dynamic threshold, as in reply_store.hpp). A subscription that
+/// ends frees its place at once. If an executor still has its read, it moves to a third pool until that returns.
 ///
 /// Client I/O thread only.
 
+#include <array>
 #include <cstdint>
 #include <map>
 #include <memory>
 #include <optional>
-#include <queue>
 #include <set>
 #include <span>
 #include <utility>
@@ -120,13 +121,14 @@ class Subscriptions {
   int send_reads();
   [[nodiscard]] bool has_unsent_reads() const { return !ready_.empty(); }
   /// Returns the monotonic time by which send_reads() must be called.
-  [[nodiscard]] std::int64_t deadline_ns() const { return paced_.empty() ? INT64_MAX : paced_.top().due_ns; }
+  [[nodiscard]] std::int64_t deadline_ns() const { return paced_.empty() ? INT64_MAX : paced_.begin()->first; }
 
  private:
   using Key = std::pair<RouteId, std::uint64_t>;  // The second part is the subscription's id.
+  enum class Pool : std::uint8_t { reserved, shared, ended };
   struct Subscription {
-    Connection* connection = nullptr;  // Null once the connection has closed.
-    StreamSink* sink = nullptr;        // Null once the subscription has closed.
+    Connection* connection = nullptr;  // Null in Pool::ended.
+    StreamSink* sink = nullptr;        // Null in Pool::ended.
     Address actor = {};
     StreamRead read = {};
     std::int64_t credit_bytes = 0;
@@ -135,10 +137,11 @@ class Subscriptions {
     bool is_reading = false;        // The next read is queued in `paced_` or `ready_`, or running on an executor.
     std::vector<std::byte> query = {};
     std::int64_t interval_ns = 0;
+    std::int64_t due_ns = 0;               // Its time in `paced_`.
     std::size_t discarded_bytes = 0;       // The size of the last page, if the connection had no room for it.
     std::shared_ptr<RateUsage> rate = {};  // Counts this subscription. Null without a rate limit.
     ClientKey client = {};
-    bool is_reserved = false;
+    Pool pool = Pool::shared;
     Key key = {};
     TurnTaker taker = {};
     TurnLink<Subscription> turn = {};
@@ -153,12 +156,9 @@ class Subscriptions {
     friend auto operator<=>(const BlockedKey&, const BlockedKey&) = default;
   };
 
-  struct Paced {
-    std::int64_t due_ns;
-    Entry entry;
-    bool operator<(const Paced& other) const { return due_ns > other.due_ns; }  // Puts the earliest on top.
-  };
-
+  static Pool pool_of(const Connection& connection) {
+    return connection.identity.is_reserved() ? Pool::reserved : Pool::shared;
+  }
   static BlockedKey blocked_key(Entry entry) {
     return {entry->first.first, entry->second.heartbeat_ns, entry->first.second};
   }
@@ -166,6 +166,7 @@ class Subscriptions {
   [[nodiscard]] std::optional<wire::ErrorBody> check_stream(const Request& request) const;
   [[nodiscard]] std::optional<wire::ErrorBody> copy_query(const Request& request, Subscription& subscription) const;
   [[nodiscard]] std::optional<wire::ErrorBody> check_share(const Connection& connection) const;
+  [[nodiscard]] bool has_its_share(const ClientKey& client, Pool pool) const;
   void count(const Subscription& subscription, int change);
   [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
   void schedule(Entry entry);
@@ -174,6 +175,7 @@ class Subscriptions {
   void write_events(Entry entry, const StreamPage& page, std::span<const std::byte> events);
   void take_result(Entry entry, const StreamPage& page, std::span<const std::byte> events, bool is_refusal);
   void remove(Entry entry);
+  void cancel_unsent_read(Subscription& subscription);
 
   const Application& application_;
   Intake& intake_;
@@ -182,11 +184,11 @@ class Subscriptions {
   PollBudget& budget_;
   std::size_t pool_size_;
   std::map<Key, Subscription> all_;
-  std::size_t reserved_ = 0;  // The number of subscriptions in the pool of the credentials file.
-  std::map<ClientKey, std::size_t> held_;
+  std::array<std::size_t, 3> used_ = {};  // By Pool.
+  std::map<std::pair<ClientKey, Pool>, std::size_t> held_;
   TurnQueue<Subscription, &Subscription::turn> ready_;
-  std::priority_queue<Paced> paced_;
-  std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.
+  std::set<std::pair<std::int64_t, Key>> paced_;  // Live queries that wait for the end of their interval.
+  std::set<BlockedKey> blocked_;                  // Subscriptions that wait for a send to complete.
   std::int64_t now_ns_ = 0;
   std::optional<std::int64_t> leaderless_since_ns_;
   bool is_behind_ = false;

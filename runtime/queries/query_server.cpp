@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "lockstep/detail/siphash.hpp"
+
 namespace lockstep {
 
 QueryServer::QueryServer(Executor& executor, const Options& options)
@@ -31,14 +33,22 @@ QueryServer::QueryServer(Executor& executor, const Options& options)
   // A limit per call keeps a flood of queries from starving batches. It is lower while other executors wait.
   const int limit = is_global_turn && executor_.options().placement->executors() > 1 ? 8 : 256;
   int served = 0;
-  for (ByteRing* ring : ring_order_) served += serve_ring(*ring, limit, may_run_global);
+  if (deferred_.empty()) [[likely]] {
+    TimeSlice slice(options_.slice);
+    for (ByteRing* ring : ring_order_) served += serve_ring(*ring, limit, may_run_global, slice);
+  } else {
+    served = serve_deferred(limit, may_run_global);
+  }
   executor_.router().release_replies();
   if (large_replies_.has_news()) [[unlikely]]
-    large_replies_.forget(std::ranges::any_of(options_.queries, &ByteRing::has_frames));
+    large_replies_.forget(!deferred_.empty() || std::ranges::any_of(options_.queries, &ByteRing::has_frames));
   return served;
 }
 
-[[gnu::always_inline]] inline int QueryServer::serve_ring(ByteRing& ring, int limit, bool may_run_global) {
+[[gnu::always_inline]] inline int QueryServer::serve_ring(ByteRing& ring, int limit, bool may_run_global,
+                                                          TimeSlice& slice) {
+  if (!deferred_.empty()) return 0;  // An earlier ring has ended the slice.
+
   int prefetched = executor_.options().application->has_prefetch_hints() ? 0 : limit;
   int served = 0;
   // A blocked reply refers to memory that the next query overwrites.
@@ -46,10 +56,54 @@ QueryServer::QueryServer(Executor& executor, const Options& options)
     const std::span<const std::byte> frame = ring.peek();
     if (frame.empty()) break;
     if (served == prefetched) prefetched += prefetch_queries(ring);
-    if (!accept_query(frame, may_run_global)) break;
+
+    const bool is_named = frame_at<QueryFrame>(frame).principal != anonymous;
+    const bool must_wait = (is_named && slice.is_over()) || !accept_query(frame, may_run_global);
+    if (must_wait) [[unlikely]] {
+      if (is_named) defer_queries();
+      break;
+    }
     ring.release();
   }
   ring.flush();
+  return served;
+}
+
+[[gnu::noinline]] void QueryServer::defer_queries() {
+  const HashSecret& secret = executor_.options().genesis.hash_secret;
+  // One query from each ring in turn, because the limit may not leave room for all.
+  for (bool has_more = true; has_more && deferred_bytes_ < max_deferred_bytes;) {
+    has_more = false;
+    for (ByteRing* const ring : ring_order_) {
+      const std::span<const std::byte> frame = ring->peek();
+      if (frame.empty()) continue;
+
+      const auto& query = frame_at<QueryFrame>(frame);
+      if (query.message_type == stream_read_type) {
+        streams_.add(frame);
+      } else {
+        deferred_.push({frame.begin(), frame.end()}, siphash13(secret, std::as_bytes(std::span(&query.principal, 1))));
+        deferred_bytes_ += frame.size();
+      }
+      ring->release();
+      has_more = true;
+    }
+  }
+
+  for (ByteRing* const ring : ring_order_) ring->flush();
+}
+
+[[gnu::noinline]] int QueryServer::serve_deferred(int limit, bool may_run_global) {
+  static_assert(__STDCPP_DEFAULT_NEW_ALIGNMENT__ >= 16, "a deferred message must be aligned");
+  defer_queries();
+
+  int served = 0;
+  TimeSlice slice(options_.slice);
+  for (; !deferred_.empty() && executor_.router().flush() && served != limit && !slice.is_over(); ++served) {
+    if (!accept_query(deferred_.front(), may_run_global)) break;
+    deferred_bytes_ -= deferred_.front().size();
+    deferred_.pop();
+  }
   return served;
 }
 

@@ -153,9 +153,9 @@ void StreamReader::copy_events(const std::byte* root, const Query& query) {
 }
 
 StreamServer::StreamServer(ActorHost& host, QueryRunner& runner, std::span<ByteRing* const> replies,
-                           const std::atomic<std::uint64_t>* synced)
-    : host_(host), reader_(host, runner), synced_(synced) {
-  for (ByteRing* const ring : replies) queues_.push_back({ring});
+                           const std::atomic<std::uint64_t>* synced, const TimeSlice::Limit& slice)
+    : host_(host), reader_(host, runner), queues_(replies.size()), synced_(synced), slice_(slice) {
+  for (std::size_t i = 0; i != replies.size(); ++i) queues_[i].ring = replies[i];
 }
 
 void StreamServer::add(std::span<const std::byte> frame) {
@@ -169,6 +169,12 @@ void StreamServer::add(std::span<const std::byte> frame) {
               .expiry_ns = next_expiry_ns_,
               .query = {message.begin(), message.end()}});
   ++reads_;
+}
+
+void StreamServer::make_ready(Read&& read) {
+  Queue& queue = queues_[perimeter_of(read.route)];
+  const std::uint64_t client = read.request.client;
+  queue.ready.push(std::move(read), client);
 }
 
 bool StreamServer::has_ready_reads() const {
@@ -200,7 +206,8 @@ int StreamServer::serve(const ExecutedPoint& executed) {
 
 int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
   int handled = 0;
-  for (std::size_t bytes = 0; bytes < turn_bytes && !queue.ready.empty(); queue.ready.pop_front(), ++handled) {
+  TimeSlice slice(slice_);
+  for (std::size_t bytes = 0; bytes < turn_bytes && !queue.ready.empty() && !slice.is_over(); ++handled) {
     Read& read = queue.ready.front();
     const StreamReader::Page& page = read.request.is_query
                                          ? reader_.run_query(read.actor, read.request, read.query, executed, read.route)
@@ -208,11 +215,13 @@ int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
     bytes += std::max(page.examined_bytes, min_read_bytes);
     if (must_wait(read, page.header) || (page.needs_sync && held_bytes_ >= max_held_bytes / 2)) {
       await_change(std::move(read));
+      queue.ready.pop();
       continue;
     }
     const bool is_sent = send(*queue.ring, read, page, executed.batch);
     queue.turn_end = queue.ring->claimed_position();
     if (!is_sent) break;
+    queue.ready.pop();
     --reads_;
   }
   return handled;

@@ -4,7 +4,7 @@
 /// Answers the stream reads of one executor. A read that finds no event waits until its actor publishes or stops, or
 /// for at most stream_wait_ns. The read of a live query waits for any change of its actor instead.
 ///
-/// Reads are served in arrival order between batches. Each client I/O thread (perimeter) is sent a limited number of
+/// Clients take turns with their reads, between batches. Each client I/O thread (perimeter) is sent a limited number of
 /// bytes at a time, and gets more only after it has consumed them. Stream events therefore cannot fill the ring that
 /// they share with replies.
 ///
@@ -20,6 +20,7 @@
 
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/queries/client_turns.hpp"
 #include "runtime/queries/query_runner.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -71,7 +72,7 @@ class StreamServer {
  public:
   /// Serves the streams of the actors in `host`. Sends the results through `replies`, one ring per client I/O thread.
   StreamServer(ActorHost& host, QueryRunner& runner, std::span<ByteRing* const> replies,
-               const std::atomic<std::uint64_t>* synced);
+               const std::atomic<std::uint64_t>* synced, const TimeSlice::Limit& slice);
 
   [[nodiscard]] bool is_synced(std::uint64_t batch) const {
     return synced_ == nullptr || batch <= synced_->load(std::memory_order_relaxed);
@@ -87,7 +88,8 @@ class StreamServer {
   /// Marks reads as ready for serve() if they have timed out waiting for an event. Unlike serve(), this function may be
   /// called during a batch.
   void expire(std::int64_t now_ns);
-  /// Serves the stream reads that are ready, up to a byte limit per client I/O thread. Returns the number served.
+  /// Serves the stream reads that are ready, up to a limit on bytes and time per client I/O thread. Returns the number
+  /// served.
   int serve(const ExecutedPoint& executed);
   /// Returns the monotonic time at which to call expire().
   [[nodiscard]] std::int64_t deadline_ns() const {
@@ -120,10 +122,10 @@ class StreamServer {
     ByteRing* ring = nullptr;
     // Position in `ring` that the client I/O thread must read up to before it is sent more events.
     std::uint64_t turn_end = 0;
-    std::deque<Read> ready = {};
+    ClientQueue<Read> ready = {};
   };
 
-  void make_ready(Read&& read) { queues_[perimeter_of(read.route)].ready.push_back(std::move(read)); }
+  void make_ready(Read&& read);
   void await_change(Read&& read);
   int serve_queue(Queue& queue, const ExecutedPoint& executed);
   [[nodiscard]] bool must_wait(const Read& read, const StreamPage& page) const;
@@ -136,6 +138,7 @@ class StreamServer {
   std::vector<Queue> queues_;
   std::unordered_map<ChangeWatch::Bucket, std::vector<Read>> waiting_;
   const std::atomic<std::uint64_t>* synced_;
+  TimeSlice::Limit slice_;
   std::deque<HeldFrame> held_;
   std::size_t held_bytes_ = 0;
   std::size_t reads_ = 0;  // Includes the held frames.

@@ -392,6 +392,9 @@ Result<Execution::Options> StateMachine::execution_options(ReplayPlan& plan) {
     watchdog_ =
         std::make_unique<Watchdog>(markers, slow_handlers_, config_.handler_timeout_ms, config_.query_timeout_ms);
   }
+
+  TimeSlice::Limit read_slice{.clock = &env_.clock};
+  if (config_.poll_budget_bytes != 0) read_slice.time_ns = 0;  // The simulator's clock stands still during a poll.
   return Execution::Options{.executors = env_.layout.executors(),
                             .perimeters = config_.perimeters,
                             .buffers = config_.batch_buffers,
@@ -401,7 +404,8 @@ Result<Execution::Options> StateMachine::execution_options(ReplayPlan& plan) {
                             .crash_file = crash_file_.get(),
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
                                         .quota_grows = config_.snapshot_quota_grows},
-                            .own_routes = RouteFilter::of_member(identity_.node_id())};
+                            .own_routes = RouteFilter::of_member(identity_.node_id()),
+                            .read_slice = read_slice};
 }
 
 /// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.

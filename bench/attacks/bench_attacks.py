@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # builds: examples/bank/bank
-"""Attacks the leader of three bank members through its HTTPS port, first without a token and then with one. The members
-have the default election_ms, and the settings that SECURITY.md asks for. Meanwhile, a service sends 1,000 requests per
-second over TLS. All share this host's CPUs, so the attacker has a lower priority. Each case runs once."""
+"""Attacks the leader and a forwarding follower of three bank members. Connections without a token go to every port, and
+floods of input go to the HTTPS port, first without a token and then with one. The members have the default election_ms,
+mutual TLS, and the settings that SECURITY.md asks for. Meanwhile, a service sends 1,000 requests per second to the same
+member, new clients connect, and probes check its health. All share one address and this host's CPUs, so the attacker has
+a lower priority. Each case runs once."""
 
 import json
 import os
@@ -11,25 +13,30 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster
 from goals import Run
 from hostile import Flood
 from node import Process
 from servers import fatal
-from support import for_loopback, run_json, write_certificate
+from strangers import GuardedCluster, Strangers, ports
 from tokens import Issuer
 
 requests_per_second = 1000
+strangers_per_port = 5000
+roles = "leader", "follower"
 columns = (
     "Attack",
+    "Member",
+    "Port",
     "Token",
     "Longest poll (ms)",
     "Polls over 10 ms",
     "Elections",
     "Requests/s",
     "p99 (ms)",
+    "Failed new clients",
+    "Failed probes",
     "Attack (MB)",
-    "Reconnects",
+    "Connections",
 )
 rows = []
 
@@ -39,25 +46,18 @@ class Target:
 
     def __init__(self, bank, work):
         self.issuer = Issuer(work)
-        write_certificate(f"{work}/node", "node", *for_loopback)
-        token = run_json(bank, "credentials", "add", f"{work}/credentials", "--principal", "1")["token"]
-        self._client_environment = {"LOCKSTEP_TOKEN": token, "LOCKSTEP_TLS_CA": f"{work}/node.pem"}
         settings = {
-            "http.listen": "127.0.0.1:0",
             "http.origins": "https://shop.example",
-            "clients.credentials": f"{work}/credentials",
-            "clients.certificate": f"{work}/node.pem",
-            "clients.certificate_key": f"{work}/node.key",
             "clients.rate_limit": 50,
             "clients.rate_limit_exempt": "1",
             "limits.max_frame_bytes": 4096,
         }
-        self.cluster = Cluster(bank, work, settings | self.issuer.settings)
+        self.cluster = GuardedCluster(bank, work, settings | self.issuer.settings)
+        self._client_environment = {"LOCKSTEP_TOKEN": self.cluster.token, "LOCKSTEP_TLS_CA": f"{work}/node.pem"}
 
-    def start_client(self, seconds):
-        members = ",".join(map(self.cluster.address, range(3)))
+    def start_client(self, i, seconds):
         load = f"--connections 1 --depth 1024 --rate {requests_per_second} --count {requests_per_second * seconds}"
-        command = self.cluster.program, "bench", "--connect", members, "--tls", "--json", *load.split()
+        command = self.cluster.program, "bench", "--connect", self.cluster.address(i), "--tls", "--json", *load.split()
         return Process(*command, env=self._client_environment)
 
     def term(self):
@@ -74,18 +74,34 @@ def attack(flood, client):
             flood.step()
 
 
-def measure(run, target, kind=None, token=""):
-    with target.start_client(3) as client:  # The metric of the longest poll forgets the previous case meanwhile.
+def measure(run, target, role, port="", kind="none", token=""):
+    cluster = target.cluster
+    i = cluster.host_of(role)
+    with target.start_client(i, 3) as client:  # The metric of the longest poll forgets the previous case meanwhile.
         client.process.wait()
-    flood = kind and Flood(target.cluster.nodes[target.cluster.leader()].port("http"), kind, token)
+
+    flood = None
+    if kind in Strangers.kinds:
+        flood = cluster.strangers(i, port, kind, strangers_per_port)
+    elif kind in Flood.kinds:
+        flood = Flood(cluster.nodes[i].port(port), kind, token)
+
     term, long_polls, longest_s = target.term(), sum(target.metric("lockstep_long_polls_total")), 0
-    with ThreadPoolExecutor() as pool, target.start_client(run.options.seconds) as client:
+    rounds, failed_clients, failed_probes = 0, 0, []
+    with ThreadPoolExecutor() as pool, target.start_client(i, run.options.seconds) as client:
         finished = pool.submit(attack, flood, client) if flood else pool.submit(client.process.wait)
         while not finished.done():
             time.sleep(0.7)
+            rounds += 1
+            with cluster.connect(i) as newcomer:
+                failed_clients += not newcomer.deposit()
+            failed_probes += cluster.failed_probes(i, seconds=1)  # The default timeout of a kubelet.
             longest_s = max(longest_s, *target.metric("lockstep_longest_poll_cpu_seconds"))
         finished.result()
-    name = (kind or "none").replace("_", " ")
+
+    name = kind.replace("_", " ")
+    for failure in failed_probes:
+        print(f"    {failure}", file=sys.stderr)
     if not client.output():
         fatal(f"the client failed during the attack '{name}':\n{client.log_text()}")
     figures = json.loads(client.output())
@@ -94,16 +110,21 @@ def measure(run, target, kind=None, token=""):
     rows.append(
         (
             name,
+            role,
+            port,
             "yes" if token else "no",
             round(longest_s * 1e3, 1),
             round(sum(target.metric("lockstep_long_polls_total")) - long_polls),
             target.term() - term,
             round(figures["rate"]) if client.process.returncode == 0 else "failed",
             round(figures["latency_ns"]["p99"] / 1e6, 1),
-            *((round(flood.sent_bytes / 1e6, 1), flood.ended_connections) if flood else (0, 0)),
+            f"{failed_clients} of {rounds}",
+            f"{len(failed_probes)} of {6 * rounds}",
+            *((round(flood.sent_bytes / 1e6, 1), flood.opened) if flood else (0, 0)),
         )
     )
-    run.compare(f"longest poll, {name}{', token' if token else ''}", " µs", longest_s * 1e6, "limit", 10_000, at_most=1)
+    case = f"{name}, {role}, {port or 'no'} port{', token' if token else ''}"
+    run.compare(f"longest poll, {case}", " µs", longest_s * 1e6, "limit", 10_000, at_most=1)
 
 
 def workload_of(kind):
@@ -112,19 +133,25 @@ def workload_of(kind):
         with target.cluster:
             target.cluster.leader()
             if not rows:
-                measure(run, target)
-            for token in "", target.issuer.token("mallory", expires_in=86400):
-                measure(run, target, kind, token)
+                for role in roles:
+                    measure(run, target, role)
 
-    workload.__name__, workload.__doc__ = kind, getattr(Flood, kind).__doc__
+            tokens = "", target.issuer.token("mallory", expires_in=86400)
+            cases = [(port, "") for port in ports] if kind in Strangers.kinds else [("http", each) for each in tokens]
+            for role in roles:
+                for port, token in cases:
+                    measure(run, target, role, port, kind, token)
+
+    attacker = Strangers if kind in Strangers.kinds else Flood
+    workload.__name__, workload.__doc__ = kind, getattr(attacker, kind).__doc__
     return workload
 
 
 def add_options(parser):
-    parser.add_argument("--seconds", type=int, default=60, help="duration of each attack (default: 60)")
+    parser.add_argument("--seconds", type=int, default=20, help="duration of each attack (default: 20)")
 
 
 if __name__ == "__main__":
-    benchmark = Run("attacks", __doc__, map(workload_of, Flood.kinds), add_options)
+    benchmark = Run("attacks", __doc__, map(workload_of, Strangers.kinds + Flood.kinds), add_options)
     benchmark.execute()
     benchmark.report.table("clients", columns, rows)

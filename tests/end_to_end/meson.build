@@ -11,7 +11,7 @@ end_to_end = {
   'clients/c_client': [bank, matching_engine, sdk],
   'clients/client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
   'clients/client_scenario': [bank, bank_second, bank_client, scenario_client, typescript],
-  'clients/earlier_version': [bank, bank_second, lockstep],
+  'clients/earlier_version': [bank, bank_second, cards_fixed, lockstep],
   'clients/fair_shares': [bank, echo, lockstep],
   'clients/go_and_java': [bank, sdk],
   'clients/hostile_clients': [kv],

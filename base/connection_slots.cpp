@@ -47,14 +47,13 @@ bool ConnectionSlots::is_full_for(ConnectionKind kind) const {
   return is_full(all_, limits_.totals->all) && all_ - identified_ >= extra_slots;
 }
 
-std::vector<std::uint64_t> ConnectionSlots::choose_victims(ConnectionKind kind,
-                                                           const std::vector<ConnectionHolder>& holders) const {
+std::vector<std::uint64_t> choose_connection_victims(ConnectionKind kind, const std::vector<ConnectionHolder>& holders,
+                                                     std::uint32_t reserved) {
   std::vector<SlotHolder> candidates;
   for (const ConnectionHolder& holder : holders)
     if (holder.kind == kind) candidates.push_back(holder.usage);
 
-  // The other threads may have most of the connections, so the reserve does not depend on this thread's total.
-  if (std::ranges::count(candidates, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
+  if (std::ranges::count(candidates, true, &SlotHolder::is_reserved) <= reserved)
     std::erase_if(candidates, [](const SlotHolder& holder) { return holder.is_reserved; });
   if (candidates.empty()) return {};
 

@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Limits the connections of a port. Every listener uses this class: the client ports, a forwarding follower, the peer
-/// port, and the admin and monitoring ports.
+/// Limits the connections of a port. Every listener chooses its victims here: the client ports, a forwarding follower,
+/// the peer port, and the admin and monitoring ports.
 ///
 /// A connection is a *stranger* until its other end has proved who it is. One rule protects the others: **a connection
 /// displaces only connections of its own kind.** A stranger therefore never causes the eviction of an identified
 /// connection, whatever their addresses are. Each new client starts as a stranger, so strangers have a few slots beyond
 /// the limit, and identified connections cannot keep a new client out either.
 ///
-/// This class counts connections and chooses victims. The caller closes them. Each object belongs to one thread, and
-/// the objects of several threads can share one limit.
+/// The caller closes the victims.
 
 #include <atomic>
 #include <cstddef>
@@ -29,6 +28,14 @@ struct ConnectionHolder {
   ConnectionKind kind = ConnectionKind::stranger;
 };
 
+/// Returns the sorted ids of the connections to close, so that another one of this kind fits. The result may be empty.
+/// A large table gives several victims, because listing it is slow. Holders with SlotHolder::is_reserved are spared
+/// while there are at most `reserved`.
+[[nodiscard]] std::vector<std::uint64_t> choose_connection_victims(ConnectionKind kind,
+                                                                   const std::vector<ConnectionHolder>& holders,
+                                                                   std::uint32_t reserved = 0);
+
+/// Counts the connections of a client port. Each object belongs to one thread, and several can share one limit.
 class ConnectionSlots {
  public:
   /// The most slots that strangers have beyond Limits::max_connections, on each thread.
@@ -61,10 +68,12 @@ class ConnectionSlots {
 
   /// Returns true if another connection of this kind needs an eviction.
   [[nodiscard]] bool is_full_for(ConnectionKind kind) const;
-  /// Returns the sorted ids of the connections to close, so that another one of this kind fits. `holders` lists this
-  /// thread's connections. The result may be empty. A large table gives several victims, because listing it is slow.
+  /// `holders` lists this thread's connections. The other threads may have most of the node's, so the reserve does not
+  /// depend on this thread's total.
   [[nodiscard]] std::vector<std::uint64_t> choose_victims(ConnectionKind kind,
-                                                          const std::vector<ConnectionHolder>& holders) const;
+                                                          const std::vector<ConnectionHolder>& holders) const {
+    return choose_connection_victims(kind, holders, limits_.reserved_connections);
+  }
 
  private:
   Limits limits_;

@@ -58,7 +58,8 @@ TEST_CASE("an identified connection is evicted only if identified connections al
       REQUIRE(port.count(identified) == identified_before);
 
       std::int64_t taken = 0;
-      for (const Port& each : ports) taken += std::max<std::int64_t>(each.count(identified), limits.guaranteed_connections);
+      for (const Port& each : ports)
+        taken += std::max<std::int64_t>(each.count(identified), limits.guaranteed_connections);
       REQUIRE(taken <= limit);
       REQUIRE(port.holders.size() <= limit + ConnectionSlots::max_extra_slots);
       if (random() % 16 != 0) continue;

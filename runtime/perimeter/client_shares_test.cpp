@@ -127,7 +127,7 @@ TEST_CASE("the live queries of a closed connection cost its client nothing, unle
 
   // The executor answers nothing, and gets 30 more reads from each connection.
   std::vector<std::uint64_t> held;
-  for (std::uint32_t number = 1; number <= 4; ++number) {
+  for (std::uint32_t number = 1; number <= 5; ++number) {
     Connection connection(io::ConnectionId{number}, RouteId{number}, number);
     connection.identity = ClientIdentity({}, first_user);
     std::uint64_t count = 0;
@@ -141,7 +141,7 @@ TEST_CASE("the live queries of a closed connection cost its client nothing, unle
     CHECK(fixture.perimeter.metrics().subscriptions.value() == 0);
     CHECK_FALSE(subscriptions.has_unsent_reads());
   }
-  CHECK(held == std::vector<std::uint64_t>{80, 80, 80, 0});
+  CHECK(held == std::vector<std::uint64_t>{80, 80, 80, 80, 0});
 }
 
 TEST_CASE("the reads of a client with many subscriptions do not delay those of another") {

@@ -28,7 +28,7 @@ constexpr std::int64_t grace_ns = 250'000'000;
 
 /// A socket is not read while this much of its input waits for the other socket.
 constexpr std::size_t max_queued_bytes = 16U << 10U;
-/// A stranger's cheap connection costs the leader a TLS handshake. This bounds those in one poll of the leader.
+/// Each forwarded connection costs the leader a TLS handshake. This bounds those that one thread can cause at once.
 constexpr std::size_t max_handshakes = 8;
 
 constexpr std::string_view native_protocol = "native";
@@ -73,24 +73,41 @@ io::Endpoints Forwarder::endpoints(io::ConnectionId id) {
 }
 
 void Forwarder::note_identified(io::ConnectionId id, Principal principal) {
-  if (const auto found = forwarded_.find(id); found != forwarded_.end()) found->second.client = principal;
+  const auto found = forwarded_.find(id);
+  if (found == forwarded_.end()) return;
+
+  found->second.client = principal;
+  name_client(id, found->second);
+}
+
+/// Tells the follower who its client is, once that is known and no send is in flight.
+void Forwarder::name_client(io::ConnectionId id, Forwarded& connection) {
+  if (!connection.client || connection.is_client_known || !connection.sending.empty()) return;
+
+  connection.is_client_known = true;
+  connection.sending = forwarded_client_line(*connection.client);
+  network_.send(id, bytes_of(connection.sending));
 }
 
 void Forwarder::send(io::ConnectionId id, std::span<const std::byte> bytes) {
   const auto found = forwarded_.find(id);
-  if (found == forwarded_.end() || found->second.is_client_known) return network_.send(id, bytes);
+  if (found == forwarded_.end() || found->second.is_unwrapped()) return network_.send(id, bytes);
 
   Forwarded& connection = found->second;
-  connection.is_client_known = connection.client.has_value();
-  connection.sending = forwarded_reply_prefix(bytes.size(), connection.client);
+  if (connection.is_client_known) {
+    connection.delayed = bytes;
+    return;
+  }
+
+  connection.sending = forwarded_size_line(bytes.size());
   connection.sending.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   network_.send(id, bytes_of(connection.sending));
 }
 
 std::size_t Forwarder::try_send(io::ConnectionId id, const io::SendParts& parts) {
   const auto found = forwarded_.find(id);
-  const bool is_wrapped = found != forwarded_.end() && (tls_ != nullptr || !found->second.is_client_known);
-  return is_wrapped ? 0 : sockets_.try_send(id, parts);
+  const bool is_plain = found == forwarded_.end() || (tls_ == nullptr && found->second.is_unwrapped());
+  return is_plain ? sockets_.try_send(id, parts) : 0;
 }
 
 bool Forwarder::take_new_leader() {
@@ -106,6 +123,7 @@ std::span<const io::NetworkEvent> Forwarder::poll() {
   for (const io::NetworkEvent& event : network_.poll()) take(event);
   if (now_.steady_ns >= deadline_ns()) check_all();
   connect_waiting();
+  start_next_handshake();
   return events_;
 }
 
@@ -189,12 +207,19 @@ void Forwarder::take(const io::NetworkEvent& event) {
 
 /// Takes an event of a connection that this member serves.
 void Forwarder::pass_on(const io::NetworkEvent& event) {
-  events_.push_back(event);
   if (event.kind == io::NetworkEventKind::closed) forwarded_.erase(event.connection);
-  if (event.kind != io::NetworkEventKind::sent) return;
+  const auto found = event.kind == io::NetworkEventKind::sent ? forwarded_.find(event.connection) : forwarded_.end();
+  if (found == forwarded_.end() || found->second.is_unwrapped()) return events_.push_back(event);
 
-  const auto found = forwarded_.find(event.connection);
-  if (found != forwarded_.end() && !found->second.sending.empty()) std::string().swap(found->second.sending);
+  Forwarded& connection = found->second;
+  std::string().swap(connection.sending);
+  wants_poll_ = true;
+  if (!connection.is_client_known) {
+    events_.push_back(event);
+    name_client(event.connection, connection);
+  } else if (!connection.delayed.empty()) {
+    network_.send(event.connection, std::exchange(connection.delayed, {}));
+  }
 }
 
 void Forwarder::accept(const io::NetworkEvent& event) {
@@ -264,6 +289,7 @@ void Forwarder::on_connected(Link& link) {
 
 void Forwarder::on_closed(LinkRef link, Socket& socket, std::string_view tls_error) {
   if (!tls_error.empty()) warn(fmt::format("closed a forwarded connection: {}", tls_error));
+  if (tls_ != nullptr) tls_->forget(socket.id);  // The session may have started after poll() saw the close.
 
   by_socket_.erase(std::exchange(socket.id, io::ConnectionId::none));
   socket.is_closing = false;
@@ -304,7 +330,7 @@ void Forwarder::free_slot(Link& link) {
 
 /// Takes the ForwardingHeader from the start of the input, if there is one.
 void Forwarder::read_header(LinkRef link) {
-  if (!link->client.is_open()) return;
+  if (!link->client.is_open() || link->awaits_hello) return close(*link);
 
   std::string& input = link->leader.queued;
   const std::size_t compared = std::min(input.size(), ForwardingHeader::prefix.size());
@@ -329,7 +355,8 @@ void Forwarder::follow_header(LinkRef link, const ForwardingHeader& header) {
       return reject_header(*link, "closed a forwarded connection, because it does not use the members' TLS");
 
     link->uses_tls = true;
-    return tls_->start_client(link->client.id);
+    link->awaits_hello = true;
+    return greeted_.push_back(link->client.id);
   }
 
   const auto listener = std::ranges::find_if(
@@ -342,6 +369,20 @@ void Forwarder::follow_header(LinkRef link, const ForwardingHeader& header) {
   link->listener = static_cast<std::uint32_t>(listener - listeners_.begin());
   link->origin = header.endpoints;
   dispatch_new(link);
+}
+
+/// The leader starts one handshake in each poll, so that its clients keep about half of the thread's time.
+void Forwarder::start_next_handshake() {
+  while (!greeted_.empty()) {
+    const auto found = by_socket_.find(greeted_.front());
+    greeted_.pop_front();
+    if (found == by_socket_.end() || !found->second->client.is_open()) continue;
+
+    found->second->awaits_hello = false;
+    tls_->start_client(found->first);
+    wants_poll_ = true;
+    return;
+  }
 }
 
 void Forwarder::reject_header(Link& link, const std::string& warning) {

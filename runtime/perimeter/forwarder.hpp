@@ -85,7 +85,7 @@ class Forwarder final : public io::Network {
   }
   io::ConnectionId adopt(Descriptor socket) override { return sockets_.adopt(std::move(socket)); }
 
-  /// Call when a client that this member serves has authenticated. Its follower learns that with the next send.
+  /// Call when a client that this member serves has authenticated. Tells its follower, if it has one.
   void note_identified(io::ConnectionId id, Principal principal);
 
   /// Returns true once after a poll() has found that another member leads. The caller must then close the connections
@@ -133,6 +133,7 @@ class Forwarder final : public io::Network {
     ConnectionHolder holder = {};
     bool has_slot = false;
     bool uses_tls = false;         ///< Between the members.
+    bool awaits_hello = false;     ///< It is in `greeted_`.
     bool is_in_handshake = false;  ///< It counts in `handshakes_`.
     TurnLink<Link> turn = {};
     ForwardedReplyDecoder replies = {};
@@ -151,8 +152,11 @@ class Forwarder final : public io::Network {
   struct Forwarded {
     io::Endpoints origin;
     std::optional<Principal> client = {};
-    bool is_client_known = false;  ///< To the follower.
-    std::string sending = {};      ///< The buffer of a send that has a prefix.
+    bool is_client_known = false;             ///< The follower has been sent the line that names `client`.
+    std::string sending = {};                 ///< The buffer of a send in flight that has a line.
+    std::span<const std::byte> delayed = {};  ///< The caller's send that waits for the line that names `client`.
+
+    [[nodiscard]] bool is_unwrapped() const { return is_client_known && sending.empty(); }
   };
 
   /// Where new connections go.
@@ -164,6 +168,7 @@ class Forwarder final : public io::Network {
   void take(const io::NetworkEvent& event);
   void accept(const io::NetworkEvent& event);
   void pass_on(const io::NetworkEvent& event);
+  void name_client(io::ConnectionId id, Forwarded& connection);
   void on_client_input(LinkRef link, std::string_view bytes);
   void on_leader_input(Link& link, std::string_view bytes);
   void on_connected(Link& link);
@@ -176,6 +181,7 @@ class Forwarder final : public io::Network {
   void dispatch_new(LinkRef link);
   void dispatch(LinkRef link);
   void connect_waiting();
+  void start_next_handshake();
   void end_handshake(Link& link);
   void connect_to_leader(LinkRef link);
   void note_failed_attempt(Link& link);
@@ -216,6 +222,7 @@ class Forwarder final : public io::Network {
   std::uint64_t last_serial_ = 0;
   TurnQueue<Link, &Link::turn> to_connect_;
   std::size_t handshakes_ = 0;
+  std::deque<io::ConnectionId> greeted_;  ///< The connections of followers that wait for a ClientHello.
   std::unordered_map<io::ConnectionId, Forwarded> forwarded_;
   std::size_t memory_bytes_ = 0;
   std::int64_t next_check_ns_ = 0;

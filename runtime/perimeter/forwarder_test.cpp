@@ -4,6 +4,7 @@
 #include <doctest/doctest.h>
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdint>
 #include <deque>
 #include <map>
@@ -305,6 +306,29 @@ TEST_CASE("a stranger takes no slot and no memory of a follower from a client th
   }
 }
 
+TEST_CASE("a follower protects a client that has authenticated before its first reply") {
+  for (const bool is_sending : {false, true}) {
+    Cluster cluster({.max_connections = 4});
+    for (int i = 0; i != 3; ++i) cluster[2].connect(http_port, "x");
+    const io::ConnectionId client = cluster[2].connect(http_port, "token");
+    cluster.run_for(50 * ms);
+
+    const io::ConnectionId served =
+        std::ranges::find_if(cluster[1].served, [](const auto& each) { return each.second.input == "token"; })->first;
+    const std::string greeting = is_sending ? "hello" : "";
+    if (is_sending) cluster[1].forwarder.send(served, std::as_bytes(std::span(greeting)));
+    cluster[1].forwarder.note_identified(served, 7);
+    cluster.run_for(20 * ms);
+
+    for (int i = 0; i != 20; ++i) {
+      cluster[2].connect(http_port, "x");
+      cluster.run_for(ms);
+    }
+    CHECK(cluster[2].network.is_open(client));
+    CHECK(cluster[2].network.client_reads(client) == greeting);
+  }
+}
+
 TEST_CASE("a follower takes slots from the principal that has the most, although all clients share an address") {
   Cluster cluster({.max_connections = 10});
   const io::ConnectionId modest = sign_in(cluster, first_user);
@@ -324,8 +348,8 @@ TEST_CASE("a silent client does not reach the leader at first") {
 }
 
 TEST_CASE("a client gets only its own bytes, however the leader's are divided") {
-  const std::string sent = forwarded_reply_prefix(4, {}) + "a\n1\n" + forwarded_reply_prefix(1, {}) + "b" +
-                           forwarded_reply_prefix(2, 7) + "c\n2\nd";
+  const std::string sent =
+      forwarded_size_line(4) + "a\n1\n" + forwarded_size_line(1) + "b" + forwarded_client_line(7) + "c\n2\nd";
   for (std::size_t step = 1; step <= sent.size(); ++step) {
     ForwardedReplyDecoder decoder;
     std::string output;

@@ -44,8 +44,12 @@ std::optional<ForwardingHeader> ForwardingHeader::decode(std::string_view line, 
   return header;
 }
 
-std::string forwarded_reply_prefix(std::size_t bytes, std::optional<Principal> client) {
-  return client ? fmt::format("{}{}\n", client_word, *client) : fmt::format("{}\n", bytes);
+std::string forwarded_size_line(std::size_t bytes) {
+  return fmt::format("{}\n", bytes);
+}
+
+std::string forwarded_client_line(Principal client) {
+  return fmt::format("{}{}\n", client_word, client);
 }
 
 bool ForwardedReplyDecoder::decode(std::string_view input, std::string& output) {

@@ -44,8 +44,10 @@ struct ForwardingHeader {
   [[nodiscard]] static std::optional<ForwardingHeader> decode(std::string_view line, const HashSecret& key);
 };
 
-/// Returns the line that precedes a send of `bytes`. `client` is set once the client has authenticated.
-[[nodiscard]] std::string forwarded_reply_prefix(std::size_t bytes, std::optional<Principal> client);
+/// Returns the line that precedes `bytes` for a client that has not authenticated.
+[[nodiscard]] std::string forwarded_size_line(std::size_t bytes);
+/// Returns the last line.
+[[nodiscard]] std::string forwarded_client_line(Principal client);
 
 /// Removes those lines from what the leader sends on one connection.
 class ForwardedReplyDecoder {

@@ -48,8 +48,11 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
 /// Returns the reason why the connection may not hold another subscription, if there is one.
 std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& connection) const {
   const ClientKey client = connection.identity.key();
-  const bool is_full = has_its_share(client, pool_of(connection)) || has_its_share(client, Pool::ended);
-  if (is_full || connection.subscriptions.count_ >= max_per_connection)
+  const Pool pool = pool_of(connection);
+  const std::size_t unused = pool_size_ - std::min(used_[std::to_underlying(pool)], pool_size_);
+  const bool has_its_share = held_by(client, pool) >= std::max<std::size_t>(4 * unused, min_per_client);
+  const bool has_ended_too_many = held_by(client, Pool::ended) >= pool_size_;
+  if (has_its_share || has_ended_too_many || connection.subscriptions.count_ >= max_per_connection)
     return wire::ErrorBody{wire::WireError::overload};
   const std::shared_ptr<RateUsage>& rate = connection.rate.usage();
   if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
@@ -57,10 +60,9 @@ std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& conn
   return std::nullopt;
 }
 
-bool Subscriptions::has_its_share(const ClientKey& client, Pool pool) const {
-  const std::size_t unused = pool_size_ - std::min(used_[std::to_underlying(pool)], pool_size_);
+std::size_t Subscriptions::held_by(const ClientKey& client, Pool pool) const {
   const auto held = held_.find({client, pool});
-  return held != held_.end() && held->second >= std::max<std::size_t>(4 * unused, min_per_client);
+  return held != held_.end() ? held->second : 0;
 }
 
 /// Adds `change`, which is 1 or -1, to what the subscription's client holds.

@@ -166,7 +166,7 @@ class Subscriptions {
   [[nodiscard]] std::optional<wire::ErrorBody> check_stream(const Request& request) const;
   [[nodiscard]] std::optional<wire::ErrorBody> copy_query(const Request& request, Subscription& subscription) const;
   [[nodiscard]] std::optional<wire::ErrorBody> check_share(const Connection& connection) const;
-  [[nodiscard]] bool has_its_share(const ClientKey& client, Pool pool) const;
+  [[nodiscard]] std::size_t held_by(const ClientKey& client, Pool pool) const;
   void count(const Subscription& subscription, int change);
   [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
   void schedule(Entry entry);

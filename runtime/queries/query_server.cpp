@@ -57,10 +57,10 @@ QueryServer::QueryServer(Executor& executor, const Options& options)
     if (frame.empty()) break;
     if (served == prefetched) prefetched += prefetch_queries(ring);
 
-    const bool is_named = frame_at<QueryFrame>(frame).principal != anonymous;
-    const bool must_wait = (is_named && slice.is_over()) || !accept_query(frame, may_run_global);
+    has_principals_ |= frame_at<QueryFrame>(frame).principal != anonymous;
+    const bool must_wait = (has_principals_ && slice.is_over()) || !accept_query(frame, may_run_global);
     if (must_wait) [[unlikely]] {
-      if (is_named) defer_queries();
+      if (has_principals_) defer_queries();
       break;
     }
     ring.release();

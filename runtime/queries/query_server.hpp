@@ -4,7 +4,7 @@
 /// Answers the queries and stream reads that the client I/O threads send to one executor. They run between two batches,
 /// and their replies share the executor's reply rings. The executor does not know this object.
 ///
-/// Queries run in arrival order while they are quick. Once those of named principals have used up a TimeSlice, the
+/// Queries run in arrival order while they are quick. Once they have used up a TimeSlice, the
 /// waiting ones are *deferred*: they move to a queue in which principals take turns, until that queue is empty.
 ///
 /// Executor thread only, except where a function is marked as thread-safe.
@@ -79,6 +79,7 @@ class QueryServer {
   std::atomic<State> state_ = State::serving;  // Sequentially consistent.
   std::vector<ByteRing*> ring_order_ = options_.queries;
   bool has_global_query_ = false;
+  bool has_principals_ = false;  // Until a query has one, there is only one client, and no clock is read.
   ClientQueue<std::vector<std::byte>> deferred_;
   std::size_t deferred_bytes_ = 0;
   Delivery query_;

@@ -304,7 +304,7 @@ class HttpServer::Connection {
     if (now < opened_ + server_.timeouts_.crowded) return;
 
     evicted_until_ = now + server_.timeouts_.crowded;
-    shut_down(stage_.load(std::memory_order_relaxed) == Stage::reading ? SHUT_RD : SHUT_RDWR);
+    shut_down(stage_.load(std::memory_order_relaxed) == Stage::responding_to_stranger ? SHUT_RDWR : SHUT_RD);
   }
   bool is_evicted() const { return evicted_until_ != client::Deadline::max(); }
 
@@ -431,7 +431,7 @@ class HttpServer::Acceptor {
     for (const Connection& connection : open_)
       if (!connection.is_evicted()) holders.push_back(connection.holder());
 
-    const std::vector<std::uint64_t> victims = ConnectionSlots({}).choose_victims(ConnectionKind::stranger, holders);
+    const std::vector<std::uint64_t> victims = choose_connection_victims(ConnectionKind::stranger, holders);
     for (Connection& connection : open_)
       if (std::ranges::binary_search(victims, connection.serial())) connection.evict_unless_new();
   }

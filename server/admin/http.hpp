@@ -54,9 +54,9 @@ struct HttpTimeouts {
 };
 
 /// Tolerates slow and idle clients. Each connection gets its own thread and a limited time. Up to 64 connections
-/// are served at once. A further one evicts a stranger by the rules of ConnectionSlots, and waits in the listen queue
-/// until that is possible. A header larger than 32 KiB results in status 431, and a body larger than 4 KiB in status
-/// 413.
+/// are served at once. A further one evicts a stranger by the rules of connection_slots.hpp, and waits in the listen
+/// queue until that is possible. A header larger than 32 KiB results in status 431, and a body larger than 4 KiB in
+/// status 413.
 class HttpServer {
  public:
   /// Called concurrently, on one thread per connection, and may block. An exception results in status 500.

@@ -107,7 +107,9 @@ class GuardedCluster(Cluster):
         failures = []
         for port in "admin", "monitoring":
             for path in probes:
-                with contextlib.closing(http.client.HTTPConnection(self.nodes[i].addresses[port], timeout=seconds)) as link:
+                with contextlib.closing(
+                    http.client.HTTPConnection(self.nodes[i].addresses[port], timeout=seconds)
+                ) as link:
                     try:
                         link.request("GET", path)
                         response = link.getresponse()

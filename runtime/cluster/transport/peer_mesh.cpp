@@ -250,7 +250,7 @@ void PeerMesh::evict_strangers() {
   for (const auto& each : unauthenticated_) holders.push_back({each->usage, ConnectionKind::stranger});
 
   const auto id_of = [](const auto& each) { return each->usage.id; };
-  for (const std::uint64_t victim : ConnectionSlots({}).choose_victims(ConnectionKind::stranger, holders))
+  for (const std::uint64_t victim : choose_connection_victims(ConnectionKind::stranger, holders))
     drop(**std::ranges::find(unauthenticated_, victim, id_of), "too many unauthenticated connections");
 }
 

@@ -341,7 +341,8 @@ void TlsNetwork::fail(ConnectionId id, Session& session, std::string why) {
 
 void TlsNetwork::end(const NetworkEvent& event) {
   Session& session = *sessions_.at(event.connection);
-  if (session.fault.empty() && !session.closed_locally && session.hello_sent && !session.received_any)
+  const bool is_hello_unanswered = coverage_ == Coverage::all && session.hello_sent && !session.received_any;
+  if (session.fault.empty() && !session.closed_locally && is_hello_unanswered)
     session.fault =
         fmt::format("peer closed the connection during the TLS handshake and might not use TLS; {}", tls_mismatch_hint);
   NetworkEvent& closed_event = events_.emplace_back(event);

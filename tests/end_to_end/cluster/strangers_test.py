@@ -51,7 +51,9 @@ def test_strangers_leave_no_local_ports_of_a_follower_in_use(cluster):
     for _ in range(20):
         with socket.create_connection(("127.0.0.1", cluster.port(follower)), timeout_s) as stranger:
             stranger.send(b"\x16")
-            wait_until("the leader serves it", lambda: cluster.nodes[cluster.leader()].metrics()["lockstep_connections"])
+            wait_until(
+                "the leader serves it", lambda: cluster.nodes[cluster.leader()].metrics()["lockstep_connections"]
+            )
         wait_until("its link is gone", lambda: links_to_leader() <= earlier, seconds=30)  # TIME-WAIT lasts 60 s.
 
 

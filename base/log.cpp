@@ -39,8 +39,8 @@ class OutputQueue {
   /// Starts a thread that writes to `target`. The thread calls `on_write` before and after it writes queued text.
   [[nodiscard]] static Result<OutputQueue*> start(int target, std::function<void()> on_write = [] {});
 
-  /// Queues all of `text`, or drops it.
-  void push(std::string_view text);
+  /// Queues all of `text`, or drops it. The last quarter of the queue is a reserve.
+  void push(std::string_view text, bool may_use_reserve = false);
   /// Waits until the queued text is written, for at most one second.
   void flush() const;
 
@@ -100,10 +100,11 @@ std::size_t OutputQueue::queued_bytes() const {
   return static_cast<std::size_t>(bytes);
 }
 
-void OutputQueue::push(std::string_view text) {
+void OutputQueue::push(std::string_view text, bool may_use_reserve) {
   // Check for space first, because a nearly full pipe would accept only part of a long line. Count on only half of the
   // capacity, because the kernel may leave each page of a pipe half empty.
-  const bool fits = queued_bytes() + text.size() <= capacity_bytes_ / 2;
+  const std::size_t usable_bytes = capacity_bytes_ / 2;
+  const bool fits = queued_bytes() + text.size() <= (may_use_reserve ? usable_bytes : usable_bytes / 4 * 3);
   if (!fits || ::write(descriptor(), text.data(), text.size()) != std::ssize(text))
     dropped_lines_.fetch_add(static_cast<std::uint64_t>(std::ranges::count(text, '\n')), std::memory_order_relaxed);
 }
@@ -220,13 +221,21 @@ void queue_standard_streams() {
   std::clog.rdbuf(std::cerr.rdbuf());
 }
 
+void write_entry(LogLevel level, std::string_view subject, std::string_view text, bool may_use_reserve) {
+  if (level < lowest_log_level) return;
+  const std::string entry = log_entry_text(level, subject, text);
+  if (log_queue() != nullptr) return log_queue()->push(entry, may_use_reserve);
+  [[maybe_unused]] const auto written = ::write(STDERR_FILENO, entry.data(), entry.size());
+}
+
 }  // namespace
 
 void log_line(LogLevel level, std::string_view subject, std::string_view text) {
-  if (level < lowest_log_level) return;
-  const std::string entry = log_entry_text(level, subject, text);
-  if (log_queue() != nullptr) return log_queue()->push(entry);
-  [[maybe_unused]] const auto written = ::write(STDERR_FILENO, entry.data(), entry.size());
+  write_entry(level, subject, text, /*may_use_reserve=*/false);
+}
+
+void log_with_reserve(std::string_view subject, std::string_view text) {
+  write_entry(LogLevel::info, subject, text, /*may_use_reserve=*/true);
 }
 
 Result<void> start_log(LogLevel level, LogFormat format, const std::string& path) {

@@ -18,6 +18,9 @@ enum class LogLevel { debug, info, warning, error };
 enum class LogFormat { text, json };
 
 void log_line(LogLevel level, std::string_view subject, std::string_view text);
+/// Logs at level info, and may use a part of the log's queue that no other entry can fill. The caller must bound the
+/// rate of these entries.
+void log_with_reserve(std::string_view subject, std::string_view text);
 
 template <class... Args>
 void log(LogLevel level, std::string_view subject, fmt::format_string<Args...> format, Args&&... args) {

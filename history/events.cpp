@@ -78,7 +78,23 @@ Result<void> add_skips(const DataDirectory& directory, std::vector<HistoryEvent>
                       .time_ns = header.first_time_ns,
                       .text = fmt::format("invocation {}{} crashed, and was skipped, at seq {}", skip.invocation.text(),
                                           skip.has_only_id() ? "" : " of " + actor, last_seq),
-                      .invocation = skip.invocation.text()});
+                      .invocation = skip.invocation.text(),
+                      .ordered_by = skip.ordered_by});
+  }
+  return {};
+}
+
+/// Looks for the record of a break. Only the batches of elections and checkpoints lie between it and its range.
+OperatorName find_operator_of(const DataDirectory& directory, const HistoryBreak& range) {
+  constexpr int max_batches = 1000;
+  auto reader = JournalReader::open(directory.disk(), directory.path(), range.last_batch + 1);
+
+  for (int i = 0; reader && i < max_batches; ++i) {
+    const auto batch = reader->next().value_or(std::nullopt);
+    if (!batch) break;
+
+    for (RecordCursor records(batch->payload); const auto record = records.next();)
+      if (break_in(*record) == range) return operator_of(*record);
   }
   return {};
 }
@@ -86,7 +102,8 @@ Result<void> add_skips(const DataDirectory& directory, std::vector<HistoryEvent>
 }  // namespace
 
 std::string HistoryEvent::line() const {
-  return fmt::format("{:11}{}", event_kind_names[std::to_underlying(kind)], text);
+  return fmt::format("{:11}{}{}", event_kind_names[std::to_underlying(kind)], text,
+                     ordered_by.exists() ? fmt::format(" (operator {})", ordered_by.text()) : "");
 }
 
 void to_json(nlohmann::json& out, const HistoryEvent& event) {
@@ -97,6 +114,7 @@ void to_json(nlohmann::json& out, const HistoryEvent& event) {
   if (event.time_ns != 0) out["time"] = time_text(event.time_ns);
   if (event.kind == EventKind::release) out["release"] = event.release;
   if (event.kind == EventKind::skip) out["invocation"] = event.invocation;
+  if (event.ordered_by.exists()) out["operator"] = event.ordered_by.text();
 }
 
 Result<std::vector<HistoryEvent>> list_events(History& history) {
@@ -109,6 +127,7 @@ Result<std::vector<HistoryEvent>> list_events(History& history) {
   for (const Release& release : directory.releases()) {
     const Position start = release.first_batch() > first.batch ? Position::after(release.start->position) : first;
     events.push_back(release_event(release.genesis.release, start, executable_text(history, release)));
+    if (release.start) events.back().ordered_by = release.start->ordered_by;
   }
   LOCKSTEP_TRY(add_skips(directory, events));
 
@@ -119,6 +138,7 @@ Result<std::vector<HistoryEvent>> list_events(History& history) {
     const std::uint64_t first_seq = known.range.equal_seq + 1;
     events.push_back({EventKind::history_break, first_seq, std::max(first_seq, end.seq), start.time_ns,
                       known.is_fence ? known.text() : known.range.text()});
+    if (!known.is_fence) events.back().ordered_by = find_operator_of(directory, known.range);
   }
   return in_order(std::move(events));
 }

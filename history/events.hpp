@@ -12,6 +12,7 @@
 
 #include "backup/backup.hpp"
 #include "history/history.hpp"
+#include "journal/format/operator_name.hpp"
 
 namespace lockstep {
 
@@ -25,6 +26,7 @@ struct HistoryEvent {
   std::string text = {};     ///< A sentence for people.
   std::uint32_t release = 0;
   std::string invocation = {};  ///< Of a skip.
+  OperatorName ordered_by = {};
 
   /// Returns a line for `info`.
   [[nodiscard]] std::string line() const;

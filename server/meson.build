@@ -3,7 +3,9 @@ server_sources = files(
   'admin/admin_access.cpp',
   'admin/admin_api.cpp',
   'admin/admin_client.cpp',
+  'admin/admin_endpoints.cpp',
   'admin/admin_server.cpp',
+  'admin/audit_log.cpp',
   'admin/block_api.cpp',
   'admin/compact_api.cpp',
   'admin/bundle_transfer.cpp',
@@ -11,6 +13,7 @@ server_sources = files(
   'admin/traffic_history.cpp',
   'admin/http.cpp',
   'admin/loss_api.cpp',
+  'admin/membership_proof.cpp',
   'admin/metrics.cpp',
   'admin/node_status.cpp',
   'admin/operator_record.cpp',
@@ -50,7 +53,9 @@ server_dep = declare_dependency(link_with: server_lib, dependencies: [replay_dep
 
 server_tests = files(
   'admin/admin_api_test.cpp',
+  'admin/admin_endpoints_test.cpp',
   'admin/admin_server_test.cpp',
+  'admin/audit_log_test.cpp',
   'config/config_test.cpp',
   'host/resources_test.cpp',
   'node/credential_watcher_test.cpp',

@@ -66,6 +66,8 @@ class ClientSocket {
   [[nodiscard]] bool has_untrusted_peer() const { return transport_->has_untrusted_peer(); }
   /// Returns true if the connection has failed because the TLS settings of its two ends do not fit together.
   [[nodiscard]] bool has_tls_mismatch() const { return transport_->has_tls_mismatch(); }
+  /// Returns 32 bytes that only the two ends of this TLS session have (RFC 9266), or "" if there is no session.
+  [[nodiscard]] std::string tls_channel_binding() const { return transport_->tls_channel_binding(); }
 
   /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);

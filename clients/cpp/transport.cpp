@@ -163,6 +163,15 @@ std::string Transport::tls_error() const {
   return fmt::format("TLS failed: {}; check that the node uses TLS", reason);
 }
 
+std::string Transport::tls_channel_binding() const {
+  constexpr std::string_view label = "EXPORTER-Channel-Binding";
+  unsigned char value[32];
+  if (ssl_ == nullptr ||
+      SSL_export_keying_material(ssl_, value, sizeof value, label.data(), label.size(), nullptr, 0, 0) != 1)
+    return "";
+  return {reinterpret_cast<const char*>(value), sizeof value};
+}
+
 bool Transport::has_untrusted_peer() const {
   return ssl_ != nullptr && SSL_get_verify_result(ssl_) != X509_V_OK;
 }

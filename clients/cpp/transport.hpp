@@ -63,6 +63,7 @@ class Transport {
   [[nodiscard]] bool has_buffered_input() const;
   [[nodiscard]] bool has_untrusted_peer() const;
   [[nodiscard]] bool has_tls_mismatch() const { return has_tls_mismatch_; }
+  [[nodiscard]] std::string tls_channel_binding() const;
 
   /// OpenSSL calls these functions to read and write the socket. They return 0 if the call would block or has failed.
   std::size_t read_raw(std::span<std::byte> into);

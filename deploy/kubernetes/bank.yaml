@@ -23,6 +23,8 @@ data:
 
     [admin]
     token_file = "/etc/bank/secrets/token"
+    # For tokens with names and roles, add this file to the Secret. See docs/guides/deployment.md#operators.
+    # operators = "/etc/bank/secrets/operators"
     certificate = "/etc/bank/tls/tls.crt"
     certificate_key = "/etc/bank/tls/tls.key"
 

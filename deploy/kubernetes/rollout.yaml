@@ -166,8 +166,12 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            # The second address is for the time in which the first member restarts.
-            - {name: LOCKSTEP_ADMIN, value: "https://bank-1.bank.$(NAMESPACE).svc:9001,https://bank-2.bank.$(NAMESPACE).svc:9001"}
+            # Any member may be restarting. One of lockstep 0.6 gets the token only if it is named here.
+            - name: LOCKSTEP_ADMIN
+              value: >-
+                https://bank-1.bank.$(NAMESPACE).svc:9001
+                https://bank-2.bank.$(NAMESPACE).svc:9001
+                https://bank-3.bank.$(NAMESPACE).svc:9001
             - {name: LOCKSTEP_ADMIN_CA_FILE, value: /etc/bank/ca.crt}
             - {name: LOCKSTEP_ADMIN_TOKEN_FILE, value: /etc/bank/token}
           resources:

@@ -119,6 +119,14 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
   return std::nullopt;
 }
 
+OperatorName operator_of(const RecordView& record) {
+  using enum RecordKind;
+  constexpr RecordKind with_name[] = {membership,    freeze, activate, abandon, resolve, unban,
+                                      history_break, block,  unblock,  compact, dismiss};
+  if (std::ranges::contains(with_name, record.header->kind)) return OperatorName::from_prefix(record.prefix());
+  return skipped_by(record).value_or(Skip()).ordered_by;
+}
+
 std::optional<HistoryBreak> break_in(const RecordView& record) {
   if (const auto skip = skipped_by(record); skip && skip->history_break.exists()) return skip->history_break;
   return record.header->kind == RecordKind::history_break ? HistoryBreak::decode(record.payload) : std::nullopt;

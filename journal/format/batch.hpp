@@ -21,6 +21,7 @@
 #include <span>
 
 #include "journal/format/history_break.hpp"
+#include "journal/format/operator_name.hpp"
 #include "journal/format/record.hpp"
 #include "journal/format/skip.hpp"
 #include "lockstep/detail/digest.hpp"
@@ -170,6 +171,8 @@ class RecordCursor {
 [[nodiscard]] std::optional<Skip> skipped_by(const BatchView& batch);
 /// Returns nullopt unless the record is a valid break record, or a skip record with a break.
 [[nodiscard]] std::optional<HistoryBreak> break_in(const RecordView& record);
+/// Returns the operator who has ordered a record, if the record names one.
+[[nodiscard]] OperatorName operator_of(const RecordView& record);
 
 /// A batch together with its Raft metadata, which the chain hash does not cover.
 struct StoredBatch {

@@ -57,7 +57,8 @@ enum class RecordKind : std::uint8_t {
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
-/// Describes the client that sent a record. The prefix is not stored if both fields are 0.
+/// Describes the client that sent a record. The prefix is not stored if both fields are 0. An operator's record has
+/// an OperatorName in its place.
 struct RecordPrefix {
   std::uint64_t principal = 0;    ///< The authenticated client, or 0 if the client is anonymous.
   RouteId route = RouteId::none;  ///< The client's connection, if the record's requester does not determine it.

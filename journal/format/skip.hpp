@@ -6,7 +6,7 @@
 /// restore may begin or end inside it. runtime/crash/skip_policy.hpp chooses what a skip covers.
 ///
 /// The size of a stored skip is its version: lockstep 0.2 stored 16 bytes, and lockstep 0.3 to 0.6 stored 96.
-/// A skip now has 176 bytes, or 200 with a break.
+/// A skip now has 192 bytes, or 216 with a break.
 
 #include <algorithm>
 #include <array>
@@ -21,6 +21,7 @@
 
 #include "journal/format/history_break.hpp"
 #include "journal/format/invocation_id.hpp"
+#include "journal/format/operator_name.hpp"
 #include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
@@ -122,6 +123,7 @@ struct Skip {
   std::uint8_t is_of_owner = 0;    ///< 1 for a timer or an outcome of an actor that a user owns.
   std::uint8_t zero[4] = {};
   CrashSource source = {};
+  OperatorName ordered_by = {};
 
   HistoryBreak history_break = {};  ///< Set if clients may have seen results that the skip changes.
 
@@ -197,9 +199,9 @@ struct Skip {
 
   friend bool operator==(const Skip&, const Skip&) = default;
 };
-static_assert(sizeof(Skip) == 200 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
+static_assert(sizeof(Skip) == 216 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
 static_assert(offsetof(Skip, request) == 56 && offsetof(Skip, time_ns) == 72 && offsetof(Skip, build) == 80);
 static_assert(offsetof(Skip, delivery) == 96 && offsetof(Skip, stated_scope) == 104 && offsetof(Skip, source) == 112);
-static_assert(offsetof(Skip, history_break) == 176);
+static_assert(offsetof(Skip, ordered_by) == 176 && offsetof(Skip, history_break) == 192);
 
 }  // namespace lockstep

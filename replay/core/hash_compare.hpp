@@ -62,7 +62,4 @@ struct HashVerdict {
 /// Compares up to `at_batch`, or up to the latest common checkpoint by default.
 [[nodiscard]] HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional<std::uint64_t> at_batch);
 
-/// Loads checkpoints from an admin address (HOST:PORT) or a data directory.
-[[nodiscard]] HashSource load_hash_source(const std::string& name, int timeout_ms);
-
 }  // namespace lockstep

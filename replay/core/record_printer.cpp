@@ -338,7 +338,8 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const bool has_actor = header.actor_type != 0;
   const auto decoded = body_of(record);
   const std::string body = decoded ? *decoded : json_text(decoded.error().message);
-  const Principal principal = record.prefix().principal;
+  const OperatorName ordered_by = operator_of(record);
+  const Principal principal = ordered_by.exists() ? anonymous : record.prefix().principal;
   if (json_) {
     using nlohmann::json;
     fmt::print("{}\n",
@@ -352,12 +353,14 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
                     {"session", header.requester.bits()},
                     {"request", header.request},
                     {"principal", principal},
+                    {"operator", ordered_by.exists() ? json(ordered_by.text()) : json()},
                     {"type", type_of(header)},
                     {"body", verbatim_json(body)}}));
   } else {
-    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
+    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}{}\n", header.seq, time_text(header.timestamp_ns),
                has_actor ? actor_name(manifest_, record_target(*record.header)) : "-", type_of(header), body,
-               principal == anonymous ? "" : fmt::format("  principal {}", principal));
+               principal == anonymous ? "" : fmt::format("  principal {}", principal),
+               ordered_by.exists() ? "  operator " + ordered_by.text() : "");
   }
   return decoded.has_value();
 }

@@ -7,6 +7,7 @@
 #include <openssl/sha.h>
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
@@ -86,7 +87,30 @@ Result<void> write_jwks_file(const std::string& path, std::string_view text) {
   return sync_path(std::filesystem::path(path).parent_path());
 }
 
-Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path) {
+CredentialHolders holders_of(const std::string& text) {
+  std::istringstream lines(text);
+  for (std::string line; std::getline(lines, line);) {
+    std::string first;
+    std::istringstream(line) >> first;
+    if (first.empty() || first.starts_with('#')) continue;
+    return OperatorName::parse(first) ? CredentialHolders::operators : CredentialHolders::clients;
+  }
+  return CredentialHolders::clients;
+}
+
+Result<Operator> parse_operator(std::string_view name, std::string_view roles) {
+  const std::optional<OperatorName> parsed_name = OperatorName::parse(name);
+  if (!parsed_name) return fail(ErrorCode::usage, fmt::format("an operator's name must have {}", OperatorName::rule));
+  if (std::ranges::contains(std::array{local_operator, admin_operator, backup_operator}, *parsed_name, &Operator::name))
+    return fail(ErrorCode::usage, "the names local, admin and backup belong to the node's own tokens; choose another");
+
+  const std::optional<OperatorRoles> parsed_roles = OperatorRoles::parse(roles);
+  if (!parsed_roles) return fail(ErrorCode::usage, fmt::format("an operator's roles must be {}", OperatorRoles::rule));
+  return Operator{*parsed_name, *parsed_roles};
+}
+
+Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path,
+                                                  CredentialHolders holders) {
   std::vector<Credential> all;
   std::unordered_set<std::string> ids;
   std::istringstream lines(text);
@@ -96,16 +120,23 @@ Result<std::vector<Credential>> parse_credentials(const std::string& text, const
   };
   for (std::string line; std::getline(lines, line); ++number) {
     std::istringstream words(line);
-    std::string first, id, label;
-    std::getline(words >> first >> id >> std::ws, label, '\r');
+    std::string first, id, roles, label;
+    words >> first >> id;
+    if (holders == CredentialHolders::operators) words >> roles;
+    std::getline(words >> std::ws, label, '\r');
     if (first.empty() || first.starts_with('#')) continue;
+
     const Principal principal = parse_decimal<Principal>(first).value_or(anonymous);
-    if (principal == anonymous)
+    const Result<Operator> holder = holders == CredentialHolders::operators ? parse_operator(first, roles) : Operator();
+    if (!holder) return reject(holder.error().message);
+    if (holder->name.exists() && !id.starts_with("token:"))
+      return reject("an operator's credential must be token:HASH");
+    if (!holder->name.exists() && principal == anonymous)
       return reject("the line must start with a principal, which is a positive 64-bit integer");
     if (!is_credential_id(id))
       return reject("the second word must be token:HASH or certificate:HASH, with a SHA-256 hash in lower-case hex");
     if (!ids.insert(id).second) return reject("an earlier line has the same credential; remove one of the two lines");
-    all.push_back({principal, id, label, number});
+    all.push_back({principal, id, label, number, *holder});
   }
   return all;
 }

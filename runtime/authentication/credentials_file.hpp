@@ -7,7 +7,12 @@
 ///     # PRINCIPAL KIND:HASH LABEL
 ///     7 token:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08 web shop
 ///
-/// KIND is `token` or `certificate`, and the label is optional. All functions are thread-safe.
+/// KIND is `token` or `certificate`, and the label is optional. The operators file has a name in place of the
+/// principal, and roles before the label. No line is valid in both files.
+///
+///     alice token:60303ae22b998861bce3b28f33eec1be758a213c86c93c076dbe9f558c11c752 watch,read laptop
+///
+/// All functions are thread-safe.
 
 #include <array>
 #include <cstddef>
@@ -17,6 +22,7 @@
 
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
+#include "runtime/authentication/operator_roles.hpp"
 
 namespace lockstep {
 
@@ -25,6 +31,7 @@ struct Credential {
   std::string id;  ///< KIND:HASH.
   std::string label;
   std::size_t line = 0;  ///< Line number in the file, from 1.
+  Operator holder = {};  ///< Only in an operators file, where `principal` is anonymous.
 
   [[nodiscard]] bool is_certificate() const { return id.starts_with("certificate:"); }
 };
@@ -40,7 +47,14 @@ struct Credential {
 [[nodiscard]] Result<std::string> read_jwks_file(const std::string& path);
 /// Replaces a JWKS file atomically and durably.
 [[nodiscard]] Result<void> write_jwks_file(const std::string& path, std::string_view text);
+
+enum class CredentialHolders : bool { clients, operators };
+/// Returns whose credentials a file has, according to the first one. An empty file counts as one of clients.
+[[nodiscard]] CredentialHolders holders_of(const std::string& text);
+/// Fails if the name or the roles are invalid. The error quotes neither.
+[[nodiscard]] Result<Operator> parse_operator(std::string_view name, std::string_view roles);
 /// Parses the text of the file `path`. An error never quotes the text, because a user may have pasted a token into it.
-[[nodiscard]] Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path);
+[[nodiscard]] Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path,
+                                                                CredentialHolders holders = CredentialHolders::clients);
 
 }  // namespace lockstep

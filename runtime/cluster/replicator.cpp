@@ -11,6 +11,7 @@
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep::cluster {
 
@@ -598,25 +599,29 @@ int Replicator::fetch_snapshot() {
   return done + 1 + run_actions();
 }
 
-std::future<bool> Replicator::append_record(const RecordHeader& header, std::vector<std::byte> payload) {
+std::future<bool> Replicator::append_record(RecordKind kind, const Address& actor, std::span<const std::byte> payload,
+                                            const OperatorName& ordered_by) {
+  RecordHeader header{.kind = kind};
+  std::vector<std::byte> body = record_body(header, ordered_by.prefix(), actor, payload);
+
   const std::lock_guard lock(mutex_);
   has_operator_records_.store(true, std::memory_order_relaxed);
-  return operator_records_.emplace_back(header, std::move(payload)).is_appended.get_future();
+  return operator_records_.emplace_back(header, std::move(body), ordered_by).is_appended.get_future();
 }
 
 int Replicator::append_operator_records(const Now& now) {
   const std::lock_guard lock(mutex_);
   for (; !operator_records_.empty(); operator_records_.erase(operator_records_.begin())) {
-    auto& [header, payload, is_appended] = operator_records_.front();
+    auto& [header, body, ordered_by, is_appended] = operator_records_.front();
     const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
     const bool leads_while_waiting = verdicts_.is_waiting() && context_.is_log_only && context_.may_append();
     if (leads_while_waiting) {
-      if (!context_.sequencer.seal_control(header.kind, payload)) return 0;
+      const auto payload = std::span(body).subspan(payload_offset(header));
+      if (!context_.sequencer.seal_control(header.kind, payload, ordered_by)) return 0;
     } else if (leads) {
-      std::byte* const at = context_.sequencer.claim(payload.size());
+      std::byte* const at = context_.sequencer.claim(body.size());
       if (at == nullptr) return 0;
-      header.length = static_cast<std::uint32_t>(payload.size());
-      std::ranges::copy(payload, at);
+      std::ranges::copy(body, at);
       context_.sequencer.commit(header, now.real_ns);
     }
     is_appended.set_value(leads || leads_while_waiting);
@@ -628,7 +633,8 @@ int Replicator::append_operator_records(const Now& now) {
 
 /// Appends a membership change to the Raft log, as a batch of its own. Batch numbers must equal Raft indexes, so
 /// pending client requests are proposed first, and new ones are held back until the membership batch is built.
-Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members) {
+Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members,
+                                                                   const OperatorName& ordered_by) {
   const std::vector<std::byte> payload = encode(members);
   Sequencer& sequencer = context_.sequencer;
 
@@ -636,7 +642,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return fail(ErrorCode::usage,
                 "cannot change the membership: this node has no peer port; restart it with a [cluster] section, as "
                 "\"Growing a standalone node\" in the operations guide describes");
-  if (payload.size() > sequencer.max_payload_bytes())
+  if (sizeof ordered_by + payload.size() > sequencer.max_payload_bytes())
     return fail(ErrorCode::usage,
                 "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
   if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
@@ -670,7 +676,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
 
   sequencer.set_sequencing(false);
-  const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
+  const bool sealed = sequencer.seal_control(RecordKind::membership, payload, ordered_by);
   LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
   sequencer.set_sequencing(context_.leadership.sequencing.load(std::memory_order_relaxed));
 

@@ -29,8 +29,10 @@
 #include <future>
 #include <mutex>
 #include <optional>
+#include <span>
 #include <tuple>
 
+#include "lockstep/address.hpp"
 #include "runtime/cluster/append_sender.hpp"
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/hash_secret_agreement.hpp"
@@ -99,12 +101,14 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool is_drained();
 
   /// Asks the cluster to skip a handler call that crashes the program. See Verdicts::request(). Thread-safe.
-  [[nodiscard]] std::future<SkipAnswer> request_skip(const InvocationId& id, bool is_confirmed) {
-    return verdicts_.request(id, is_confirmed);
+  [[nodiscard]] std::future<SkipAnswer> request_skip(const InvocationId& id, bool is_confirmed,
+                                                     const OperatorName& ordered_by = {}) {
+    return verdicts_.request(id, is_confirmed, ordered_by);
   }
 
   /// Appends an operator's record to the log. The result is false if this node does not accept requests. Thread-safe.
-  [[nodiscard]] std::future<bool> append_record(const RecordHeader& header, std::vector<std::byte> payload);
+  [[nodiscard]] std::future<bool> append_record(RecordKind kind, const Address& actor,
+                                                std::span<const std::byte> payload, const OperatorName& ordered_by);
 
   [[nodiscard]] UpgradeGroup& upgrades() { return upgrades_; }
   /// Starts no election before the monotonic time `until_ns`, unless a leader appears first. Call before do_work().
@@ -138,7 +142,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] Result<void> on_append_reply(consensus::NodeId peer, const consensus::AppendReply& reply);
   [[nodiscard]] Result<void> on_receive_error(const Error& error);
   [[nodiscard]] Result<void> on_message(PeerMessage& message);
-  [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
+  [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members,
+                                                                       const OperatorName& ordered_by) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
   [[nodiscard]] Result<void> start_catch_up(consensus::NodeId learner) override;
 
@@ -212,7 +217,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
 
   struct OperatorRecord {
     RecordHeader header;
-    std::vector<std::byte> payload;
+    std::vector<std::byte> body;
+    OperatorName ordered_by;
     std::promise<bool> is_appended = {};
   };
   std::mutex mutex_;  // Guards operator_records_.

@@ -59,8 +59,9 @@ Result<UpgradeRecord> decode_upgrade(std::span<const std::byte> payload) {
 
 Result<std::optional<Activation>> activation_in(const BatchView& batch) {
   if (!is_only(batch, RecordKind::activate)) return std::nullopt;
-  UpgradeRecord record = LOCKSTEP_TRY(decode_upgrade(RecordCursor(batch.payload).next()->payload));
-  return Activation{std::move(record), position_after(*batch.header)};
+  const RecordView stored = *RecordCursor(batch.payload).next();
+  UpgradeRecord record = LOCKSTEP_TRY(decode_upgrade(stored.payload));
+  return Activation{std::move(record), position_after(*batch.header), operator_of(stored)};
 }
 
 Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::uint64_t application,

@@ -43,6 +43,7 @@ struct UpgradeRecord {
 /// The journal record that activates a new release, and its position in the journal.
 struct Activation : UpgradeRecord {
   JournalPosition position = {};  ///< The end of the record's batch.
+  OperatorName ordered_by = {};
 };
 /// Decodes the record in `batch` that activates a new release. Returns nullopt if the batch has no such record.
 [[nodiscard]] Result<std::optional<Activation>> activation_in(const BatchView& batch);

@@ -112,9 +112,10 @@ CrashCause find_crash_cause(Disk& disk, const std::string& directory, const Invo
   return {};
 }
 
-Skip SkipChoice::by_operator() const {
+Skip SkipChoice::by_operator(const OperatorName& name) const {
   Skip made = skip;
   made.has_operator = made.has_only_id() ? 0 : 1;
+  if (made.stated_scope != SkipScope::unstated) made.ordered_by = name;  // The shorter forms do not store it.
   return made;
 }
 

@@ -52,7 +52,7 @@ struct SkipChoice {
   std::string_view obstacle = {};  ///< Why only an operator may make this skip. Empty if the nodes may.
 
   /// Returns the skip as an operator makes it.
-  [[nodiscard]] Skip by_operator() const;
+  [[nodiscard]] Skip by_operator(const OperatorName& name = {}) const;
 };
 
 /// `earlier` has all skips of the journal, and `now_ns` is wall time.

@@ -129,13 +129,13 @@ TEST_CASE("only an operator skips a rebuild, a crash that a skip has not prevent
   }
   SUBCASE("a record of lockstep 0.6") {
     crash.delivery = 0;
-    CHECK(choose_skip(crash, from(7), {}, 0).by_operator() == Skip{{4, 0, 1}});
+    CHECK(choose_skip(crash, from(7), {}, 0).by_operator(*OperatorName::parse("alice")) == Skip{{4, 0, 1}});
   }
   CHECK_FALSE(choose_skip(crash, from(7), earlier, 0).obstacle.empty());
 }
 
 TEST_CASE("a skip matches its golden file, and one of an earlier version keeps its size") {
-  Skip skip = Crashes().choose(kinds::call, 7, from(8)).by_operator();
+  Skip skip = Crashes().choose(kinds::call, 7, from(8)).by_operator(*OperatorName::parse("alice"));
   skip.source = CrashSource::of("/" + std::string(60, 'a') + "/src/\x1b.cpp:13");
   CHECK(skip.source.text() == "src/?.cpp:13");
   CHECK(dump(skip.bytes()) == golden("runtime/crash/golden/skip.hex", skip.bytes()));

@@ -130,7 +130,8 @@ class Sequencer final : public Agent {
   /// Publishes a cluster control record, such as a membership change, in a batch of its own. The record reuses the
   /// log's last timestamp. Sequencing must be disabled, except in a new journal, where the record joins the first
   /// batch. Returns false if the pool is full.
-  [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
+  [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload,
+                                  const OperatorName& ordered_by = {});
   /// Appends a checkpoint record as a batch of its own. Returns false if sequencing is disabled, an upgrade has paused
   /// requests, or the batch pool is full. With `saves_objects`, the batch first saves all hosted objects.
   bool seal_checkpoint(bool saves_objects = false);
@@ -158,7 +159,8 @@ class Sequencer final : public Agent {
   /// InboundFrame. Loads may be relaxed.
   [[nodiscard]] const std::atomic<std::uint64_t>& pause_number() const { return pause_number_; }
   /// Publishes an upgrade record as its own batch. Requires is_frozen(). Returns false if the batch pool is full.
-  [[nodiscard]] bool seal_upgrade(RecordKind kind, std::span<const std::byte> payload);
+  [[nodiscard]] bool seal_upgrade(RecordKind kind, std::span<const std::byte> payload,
+                                  const OperatorName& ordered_by = {});
   /// Returns the log record that switches to the next release in an upgrade, if there is one. It may be uncommitted.
   [[nodiscard]] const std::optional<Activation>& activation() const { return activation_; }
   /// Returns true once the activation() record is committed and durable, and all batches before it have run.
@@ -201,8 +203,10 @@ class Sequencer final : public Agent {
   void append_limits(std::size_t next_bytes);
   void pad_buffer(std::uint64_t index, std::size_t payload_bytes);
   void seal();
-  [[nodiscard]] bool append_and_seal(RecordKind kind, std::span<const std::byte> payload);
-  void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns, std::uint64_t key = 0);
+  [[nodiscard]] bool append_and_seal(RecordKind kind, std::span<const std::byte> payload,
+                                     const OperatorName& ordered_by = {});
+  void append_control(RecordHeader header, std::span<const std::byte> payload, std::int64_t now_ns,
+                      const OperatorName& ordered_by = {});
   void publish(const BatchView& view);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch, bool is_hashed);
   [[nodiscard]] bool answer_snapshot_requests(std::uint64_t index);

@@ -20,6 +20,7 @@
 #include "base/error.hpp"
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
+#include "runtime/authentication/credentials_file.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/text_files.hpp"
 
@@ -68,15 +69,12 @@ bool is_address_or_localhost(const std::string& host_header) {
   return ::strcasecmp(host.c_str(), "localhost") == 0 || ::inet_pton(AF_INET, host.c_str(), &address) == 1;
 }
 
-/// Returns true if the request must present a token. Exempt endpoints are listed explicitly, so that a new endpoint
-/// needs the token by default.
-bool needs_token(const HttpRequest& request) {
-  if (request.method != "GET" && request.method != "HEAD") return true;
-  const std::string& path = request.path;
-  const bool is_status =
-      (path == "/status" && request.query.empty()) || path == "/hash" || path == "/snapshot" || path == "/cluster";
-  return !is_monitoring_path(path) && !is_console_file(path) &&
-         !(is_status && request.is_local && !request.is_encrypted);
+/// Returns the token in the value of an Authorization header, or an empty string.
+std::string_view bearer_token_of(std::string_view authorization) {
+  constexpr std::string_view scheme = "Bearer ";
+  const bool is_bearer =
+      authorization.size() > scheme.size() && ::strncasecmp(authorization.data(), scheme.data(), scheme.size()) == 0;
+  return is_bearer ? authorization.substr(scheme.size()) : std::string_view();
 }
 
 /// Generates a token for the server on the socket `listener`, and writes it to a new file that only its owner can read.
@@ -122,18 +120,9 @@ Result<std::string> read_admin_token(const std::string& path) {
 }
 
 bool presents_token(std::string_view authorization, std::string_view token) {
-  constexpr std::string_view scheme = "Bearer ";
-  return !token.empty() && authorization.size() == scheme.size() + token.size() &&
-         ::strncasecmp(authorization.data(), scheme.data(), scheme.size()) == 0 &&
-         CRYPTO_memcmp(authorization.data() + scheme.size(), token.data(), token.size()) == 0;
-}
-
-bool is_monitoring_path(const std::string& path) {
-  return path == "/metrics" || path == "/livez" || path == "/readyz" || path == "/quorumz";
-}
-
-bool is_backup_path(const std::string& path) {
-  return path == "/backup" || path.starts_with("/backup/");
+  const std::string_view presented = bearer_token_of(authorization);
+  return !token.empty() && presented.size() == token.size() &&
+         CRYPTO_memcmp(presented.data(), token.data(), token.size()) == 0;
 }
 
 bool is_console_file(const std::string& path) {
@@ -158,7 +147,7 @@ AdminAccess::~AdminAccess() {
 }
 
 /// Creates the admin token for local clients and stores it in a file. A failure is only logged, because a node must
-/// start even if its disk is full. reject() retries the write when a local request needs the token.
+/// start even if its disk is full. ask_for_token() retries the write when a local request needs the token.
 void AdminAccess::write_local_token() {
   const auto token = create_local_token(local_token_path_, listener_);
   if (!token) log(LogLevel::warning, "admin", "cannot store the local admin token: {}", token.error().message);
@@ -186,31 +175,51 @@ void AdminAccess::move_local_token() {
   write_local_token();
 }
 
-void AdminAccess::set_operator_token(std::string token) {
-  const std::lock_guard lock(mutex_);
-  operator_token_ = std::move(token);
+Result<void> AdminAccess::load_tokens(const NodeConfig& config) {
+  // An invalid file must not delay a revocation in another one.
+  const Result<void> results[] = {load_operators(config.admin_operators),
+                                  load_token(config.admin_token_file, admin_token_),
+                                  load_token(config.backup_token_file, backup_token_)};
+  for (const Result<void>& result : results)
+    if (!result) return result;
+  return {};
 }
 
-void AdminAccess::set_backup_token(std::string token) {
+Result<void> AdminAccess::load_token(const std::string& path, std::string& token) {
+  if (path.empty()) return {};
+  std::string loaded = LOCKSTEP_TRY(read_admin_token(path));
+
   const std::lock_guard lock(mutex_);
-  backup_token_ = std::move(token);
+  token = std::move(loaded);
+  return {};
 }
 
-bool AdminAccess::has_token(const HttpRequest& request) {
+Result<void> AdminAccess::load_operators(const std::string& path) {
+  if (path.empty()) return {};
+  const std::string text = LOCKSTEP_TRY(read_credentials_file(path));
+  const auto credentials = LOCKSTEP_TRY(parse_credentials(text, path, CredentialHolders::operators));
+
   const std::lock_guard lock(mutex_);
-  // A backup finds the other members in /status.
-  const bool is_for_backup = request.method == "GET" && (is_backup_path(request.path) || request.path == "/status");
-  if (is_for_backup && presents_token(request.authorization, backup_token_)) return true;
+  operators_.clear();
+  for (const Credential& each : credentials) operators_.emplace(each.id, each.holder);
+  return {};
+}
+
+Operator AdminAccess::identify(const HttpRequest& request) {
+  const std::string_view token = bearer_token_of(request.authorization);
+  if (token.empty()) return {};
+  const std::string id = token_id(token);
+
+  const std::lock_guard lock(mutex_);
+  if (const auto found = operators_.find(id); found != operators_.end()) return found->second;
+  if (presents_token(request.authorization, admin_token_)) return admin_operator;
+  if (presents_token(request.authorization, backup_token_)) return backup_operator;
   // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
-  return presents_token(request.authorization, operator_token_) ||
-         (!request.is_encrypted && presents_token(request.authorization, local_token_));
+  const bool is_plain_and_local = request.is_local && !request.is_encrypted;
+  return is_plain_and_local && presents_token(request.authorization, local_token_) ? local_operator : Operator();
 }
 
-std::optional<HttpResponse> AdminAccess::reject(const HttpRequest& request) {
-  if (!request.is_local && !request.is_encrypted) return HttpResponse{426, "remote access needs TLS; use https://\n"};
-  // Skip the check of the Host header over TLS, because the browser has checked that name against the certificate.
-  if (auto rejection = reject_web_page(request, !request.is_encrypted)) return rejection;
-  if (!needs_token(request) || has_token(request)) return std::nullopt;
+HttpResponse AdminAccess::ask_for_token(const HttpRequest& request) {
   const std::string advice = "send the header 'Authorization: Bearer TOKEN' with the admin token";
   if (request.is_encrypted) return HttpResponse{401, advice + "\n"};
   const std::lock_guard lock(mutex_);

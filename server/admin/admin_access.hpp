@@ -1,23 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Decides which requests the admin server accepts. SECURITY.md gives the rules and their reasons.
+/// Finds out who has sent a request to the admin server. SECURITY.md gives the rules and their reasons.
 ///
-/// An operator may configure a bearer token for remote access. In addition, each server generates a local token,
+/// The configuration may name files with bearer tokens. In addition, each server generates a local token,
 /// "lockstep-SECRET@ADDRESS", and stores it in the data directory.
 ///
 /// When a server rejects a local request, its response gives the path of the token file. The client sends the token
 /// only to the ADDRESS in the token, so another user's server cannot steal a node's token by giving that path. A server
 /// that takes over the address of a stopped node obtains only a token that is no longer valid. Thread-safe.
 
+#include <map>
 #include <mutex>
 #include <optional>
 #include <string>
 #include <string_view>
 
 #include "base/error.hpp"
+#include "runtime/authentication/operator_roles.hpp"
 #include "runtime/io/network.hpp"
 #include "server/admin/http.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 
@@ -41,11 +44,6 @@ struct LocalToken {
 /// Returns true if the value of an Authorization header presents `token`. An empty token matches nothing.
 [[nodiscard]] bool presents_token(std::string_view authorization, std::string_view token);
 
-/// Returns true for /metrics, /livez and /readyz.
-[[nodiscard]] bool is_monitoring_path(const std::string& path);
-
-/// Returns true for /backup and the paths below it.
-[[nodiscard]] bool is_backup_path(const std::string& path);
 /// Returns true for the web console's own files, which contain no data and need no token.
 [[nodiscard]] bool is_console_file(const std::string& path);
 
@@ -60,15 +58,16 @@ class AdminAccess {
   AdminAccess(const std::string& directory, int listener);
   ~AdminAccess();
 
-  void set_operator_token(std::string token);
-  /// Sets a token that is valid only for is_backup_path() and /status.
-  void set_backup_token(std::string token);
-  /// Returns an error response unless the request is allowed.
-  [[nodiscard]] std::optional<HttpResponse> reject(const HttpRequest& request);
-  /// Returns true if the request presents a valid token, whether or not it needs one.
-  [[nodiscard]] bool has_token(const HttpRequest& request);
+  /// Reads the operators file and the two token files. If one is invalid, its previous content stays in use.
+  [[nodiscard]] Result<void> load_tokens(const NodeConfig& config);
+  /// Returns the holder of the request's token, or nobody.
+  [[nodiscard]] Operator identify(const HttpRequest& request);
+  /// Returns the response to a request that lacks a valid token.
+  [[nodiscard]] HttpResponse ask_for_token(const HttpRequest& request);
 
  private:
+  [[nodiscard]] Result<void> load_token(const std::string& path, std::string& token);
+  [[nodiscard]] Result<void> load_operators(const std::string& path);
   void write_local_token();
   void move_local_token();
 
@@ -77,8 +76,9 @@ class AdminAccess {
   std::string local_token_path_;
   std::string temporary_directory_;  // Holds the local token if its file in the data directory has disappeared.
   std::string local_token_;
-  std::string operator_token_;
+  std::string admin_token_;
   std::string backup_token_;
+  std::map<std::string, Operator> operators_;  // By Credential::id.
 };
 
 }  // namespace lockstep

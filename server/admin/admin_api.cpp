@@ -68,23 +68,23 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   return reply("done", fmt::format("cluster time moved forward by {} s", ahead_s));
 }
 
-cluster::SkipAnswer decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
+cluster::SkipAnswer decide_skip(cluster::Replicator& replicator, Parameters& parameters, const OperatorName& caller) {
   constexpr std::chrono::milliseconds patience(1800);  // The HTTP server closes a connection after two seconds.
   const auto id = InvocationId::parse(parameters["invocation"]);
   const std::string& confirm = parameters["confirm"];
   if (!id || parameters.size() != 2 || (!confirm.empty() && confirm != "yes"))
     return {fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally confirm=yes")};
 
-  auto outcome = replicator.request_skip(*id, !confirm.empty());
+  auto outcome = replicator.request_skip(*id, !confirm.empty(), caller);
   if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
   return {fail(ErrorCode::busy, "the members have not committed the skip yet; run the command again")};
 }
 
 /// Asks the cluster to skip a handler call that crashes the program, and waits for the decision. Returns JSON whose
 /// `outcome` is "done", "rejected" or "incomplete". If `is_pending`, the same request may succeed after an election.
-std::string handle_skip_request(cluster::Replicator& replicator, Parameters parameters) {
+std::string handle_skip_request(cluster::Replicator& replicator, Parameters parameters, const OperatorName& caller) {
   nlohmann::json page{{"schema", "lockstep.cluster.skip/1"}, {"outcome", "done"}, {"message", ""}};
-  const auto [decided, needs_confirmation] = decide_skip(replicator, parameters);
+  const auto [decided, needs_confirmation] = decide_skip(replicator, parameters, caller);
   if (!decided) {
     page["outcome"] = decided.error().code == ErrorCode::usage ? "rejected" : "incomplete";
     page["message"] = decided.error().message;
@@ -98,7 +98,7 @@ std::string handle_skip_request(cluster::Replicator& replicator, Parameters para
   return json_text(page);
 }
 
-Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
+Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters, const OperatorName& caller) {
   bool is_valid = true;
   const auto number = [&](const std::string& text) {
     const auto parsed = parse_decimal<std::uint32_t>(text);
@@ -110,7 +110,8 @@ Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters)
                          .is_dry_run = number(parameters["dry_run"]) != 0,
                          .max_pause_ms = number(parameters["max_pause_ms"]),
                          .timeout_ms = number(parameters["timeout_ms"]),
-                         .plan_wait_ms = 10'000};
+                         .plan_wait_ms = 10'000,
+                         .ordered_by = caller};
   std::istringstream without(parameters["without"]);
   for (std::string id; std::getline(without, id, ',');) request.without.insert(number(id));
   if (!is_valid || request.attempt == 0 || parameters.size() != 6)
@@ -124,7 +125,8 @@ Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters)
 /// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID,
 /// POST /upgrade?proceed=1 and POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
 /// `release` is then the data's release number after the upgrade.
-std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters) {
+std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters,
+                                   const OperatorName& caller) {
   nlohmann::json page{{"schema", "lockstep.upgrade.request/1"}, {"error", ""}};
   if (parameters.size() == 1 && parameters.contains("cancel"))
     agent.cancel();
@@ -134,7 +136,7 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
     page["error"] =
         "this node's clock is ahead of cluster time, so cluster time could jump when the next release starts; correct "
         "the clock, or run `lockstep recover clock` if it is right";
-  else if (const auto started = start_upgrade(agent, parameters); !started)
+  else if (const auto started = start_upgrade(agent, parameters, caller); !started)
     page["error"] = started.error().message;
   else
     page["release"] = *started;
@@ -284,7 +286,7 @@ std::string alert_of(const StuckHandler& stuck, const NodeStatus::StuckCall& sta
       name, status.handler, status.request, status.trap, pluralize(status.attempts, "attempt"));
 }
 
-void add_stuck_handlers(const NodeView& node, bool has_token, NodeStatus& status) {
+void add_stuck_handlers(const NodeView& node, bool has_details, NodeStatus& status) {
   constexpr std::size_t max_listed = 100, max_alerts = 5;
   Execution& execution = node.state.execution();
   NodeStatus::StuckCalls stuck{.count = execution.stuck_handlers()};
@@ -294,7 +296,7 @@ void add_stuck_handlers(const NodeView& node, bool has_token, NodeStatus& status
     stuck.upgrades += handlers.count(StuckHandler::Kind::upgrade);
     for (const StuckHandler& handler : handlers.list(max_listed - stuck.first.size())) {
       NodeStatus::StuckCall& listed = stuck.first.emplace_back(status_of(node.env.application, handler));
-      if (!has_token) listed.id.reset();
+      if (!has_details) listed.id.reset();
       if (stuck.first.size() <= max_alerts) status.alerts.push_back(alert_of(handler, listed));
     }
   }
@@ -319,7 +321,7 @@ void add_stopped_links(Execution& execution, NodeStatus& status) {
 }
 
 /// Journals an operator's decision about a StuckHandler, and waits for it to end.
-Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
+Result<void> resolve_call(const NodeView& node, Parameters& parameters, const OperatorName& caller) {
   const std::string& id = parameters["call"];
   const std::size_t mark = id.rfind('#');
   const auto path = parse_actor_path(node.env.application.manifest(), id.substr(0, mark));
@@ -362,9 +364,10 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateResolve(fbb, *number, *resolution));
   const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
-  const RecordReceipt receipt = append_operator_record(node, {RecordKind::resolve, payload, actor}, has_ended);
+  const RecordReceipt receipt = append_operator_record(node, {caller, RecordKind::resolve, payload, actor}, has_ended);
   if (receipt == RecordReceipt::not_leader) return not_leader();
-  log(LogLevel::info, "admin", "an operator resolves {} {} with {}", noun_of(*found), id, parameters["resolution"]);
+  log(LogLevel::info, "admin", "operator {} resolves {} {} with {}", caller.text(), noun_of(*found), id,
+      parameters["resolution"]);
   if (receipt == RecordReceipt::done) return {};
 
   const std::optional<StuckHandler> still = stuck.find(actor, timer);
@@ -390,13 +393,13 @@ constexpr struct {
                   {"leak", "keeps leaking memory in traps"},
                   {"rebuilds", "keeps causing slow rebuilds of a hosted object"}};
 
-std::string describe_ban(const Application& application, const Bans::ActiveBan& ban, bool has_token) {
+std::string describe_ban(const Application& application, const Bans::ActiveBan& ban, bool has_details) {
   const auto [actor_type, message_type] =
       std::visit([](const auto& each) { return std::pair(each.actor_type, each.message_type); }, ban.target);
   const ActorType* const actor = application.actor(actor_type);
   std::string scope = "for all users";
   if (const auto* const request = std::get_if<Skip::Request>(&ban.target))
-    scope = has_token ? fmt::format("for principal {}", request->principal) : "for one principal";
+    scope = has_details ? fmt::format("for principal {}", request->principal) : "for one principal";
   const auto* const handler = std::get_if<HandlerBan>(&ban.target);
   if (handler != nullptr)
     scope = handler->is_of_one_actor() ? "on one actor"
@@ -409,14 +412,14 @@ std::string describe_ban(const Application& application, const Bans::ActiveBan& 
                      ban.left_ns / 1'000'000'000 + 1, ban_causes[std::to_underlying(ban.cause)].text);
 }
 
-void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status) {
+void add_skips_and_bans(const NodeView& node, bool has_details, NodeStatus& status) {
   for (const Skip& skip : node.state.recent_skips()) {
-    status.skips.push_back(describe_skip(node.env.application, skip, has_token));
+    status.skips.push_back(describe_skip(node.env.application, skip, has_details));
     status.alerts.push_back(status.skips.back());
   }
 
   for (const auto& ban : active_bans(node)) {
-    const NodeStatus::Ban listed{ban.invocation.text(), describe_ban(node.env.application, ban, has_token),
+    const NodeStatus::Ban listed{ban.invocation.text(), describe_ban(node.env.application, ban, has_details),
                                  ban_causes[std::to_underlying(ban.cause)].name};
     status.bans.push_back(listed);
     status.alerts.push_back(
@@ -425,7 +428,7 @@ void add_skips_and_bans(const NodeView& node, bool has_token, NodeStatus& status
 }
 
 /// Journals an operator's decision to end a ban, and waits for it to take effect.
-Result<void> end_ban(const NodeView& node, Parameters& parameters) {
+Result<void> end_ban(const NodeView& node, Parameters& parameters, const OperatorName& caller) {
   const auto cause = InvocationId::parse(parameters["invocation"]);
   if (!cause || parameters.size() != 1)
     return fail(ErrorCode::usage, "invalid invocation; copy BATCH.SHARD.ORDINAL from `lockstep cluster status`");
@@ -439,18 +442,20 @@ Result<void> end_ban(const NodeView& node, Parameters& parameters) {
         fmt::format("invocation {} has no ban; `lockstep cluster status` lists the current ones", cause->text()));
 
   const RecordReceipt receipt =
-      append_operator_record(node, {RecordKind::unban, object_bytes(*cause)}, [&] { return !is_banned(); });
+      append_operator_record(node, {caller, RecordKind::unban, object_bytes(*cause)}, [&] { return !is_banned(); });
   if (receipt == RecordReceipt::not_leader) return fail(ErrorCode::busy, node.not_leader_text());
-  log(LogLevel::info, "admin", "an operator ends the ban of invocation {}", cause->text());
+  log(LogLevel::info, "admin", "operator {} ends the ban of invocation {}", caller.text(), cause->text());
   if (receipt == RecordReceipt::pending)
     return fail(ErrorCode::incomplete, "the ban has not ended yet; run the command again");
   return {};
 }
 
 /// Handles the verbs "resolve" and "unban".
-std::string handle_decision(const NodeView& node, const std::string& verb, Parameters parameters) {
+std::string handle_decision(const NodeView& node, const std::string& verb, Parameters parameters,
+                            const OperatorName& caller) {
   nlohmann::json page{{"schema", fmt::format("lockstep.cluster.{}/1", verb)}, {"outcome", "done"}, {"message", ""}};
-  if (const auto resolved = verb == "unban" ? end_ban(node, parameters) : resolve_call(node, parameters); !resolved) {
+  const auto resolved = verb == "unban" ? end_ban(node, parameters, caller) : resolve_call(node, parameters, caller);
+  if (!resolved) {
     const ErrorCode code = resolved.error().code;
     page["outcome"] = code == ErrorCode::usage ? "rejected" : code == ErrorCode::busy ? "not_leader" : "incomplete";
     page["message"] = resolved.error().message;
@@ -483,7 +488,7 @@ NodeStatus::Holders largest_holders(const NodeView& node) {
   return holders;
 }
 
-std::string status_page(const NodeView& node, bool has_token) {
+std::string status_page(const NodeView& node, bool has_details) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
   const Symptoms symptoms = node.health.symptoms();
@@ -521,7 +526,7 @@ std::string status_page(const NodeView& node, bool has_token) {
   if (const HistoryBreak last = node.state.execution().snapshots()->last_break(); last.exists())
     status.last_break = last;
   const auto describe = [&](const auto& crash) {
-    return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_token, crash.string_key));
+    return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_details, crash.string_key));
   };
   if (const auto& poison = node.state.halted_before()) {
     const Skip skip = node.state.expected_skip();
@@ -532,20 +537,20 @@ std::string status_page(const NodeView& node, bool has_token) {
                                      std::string(effect_of(skip)),
                                      std::string(remaining_risk_of(skip))};
   }
-  add_stuck_handlers(node, has_token, status);
+  add_stuck_handlers(node, has_details, status);
   if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)
     status.waiting_actors = queued;
   add_stopped_links(node.state.execution(), status);
-  add_skips_and_bans(node, has_token, status);
-  status.losses = describe_losses(node, has_token);
+  add_skips_and_bans(node, has_details, status);
+  status.losses = describe_losses(node, has_details);
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted =
-      !has_token && (status.halted || !status.alerts.empty() || !status.losses.empty() || !reason.empty());
+      !has_details && (status.halted || !status.alerts.empty() || !status.losses.empty() || !reason.empty());
   status.holders = largest_holders(node);
-  status.redacted |= !has_token && !status.holders.empty();
-  if (!has_token) status.holders.clear();
-  if (!has_token && !reason.empty()) reason = "the reason is in the leader's log, and in /status with the admin token";
+  status.redacted |= !has_details && !status.holders.empty();
+  if (!has_details) status.holders.clear();
+  if (!has_details && !reason.empty()) reason = "the reason is in the leader's log, and in /status for the role 'read'";
   return encode_status(status);
 }
 
@@ -623,18 +628,18 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
           .hash = std::bind_front(hash_page, node),
           .snapshot = std::bind_front(snapshot_page, node, /*saves_objects=*/false),
           .cluster =
-              [node, &member](const std::string& verb, const Parameters& parameters) {
-                if (verb == "unfence") return handle_unfence_request(node, parameters);
-                if (verb == "block" || verb == "unblock") return handle_block_request(node, verb, parameters);
-                if (verb == "compact") return handle_compact_request(node, parameters);
+              [node, &member](const std::string& verb, const Parameters& parameters, const OperatorName& caller) {
+                if (verb == "unfence") return handle_unfence_request(node, parameters, caller);
+                if (verb == "block" || verb == "unblock") return handle_block_request(node, verb, parameters, caller);
+                if (verb == "compact") return handle_compact_request(node, parameters, caller);
                 if (verb == "save") return node.rescue.handle_request(parameters);
-                if (verb == "dismiss") return handle_dismiss_request(node, parameters);
+                if (verb == "dismiss") return handle_dismiss_request(node, parameters, caller);
                 if (verb == "blocked") return blocked_page(node);
-                if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
-                if (verb == "skip") return handle_skip_request(*member.replicator(), parameters);
+                if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters, caller);
+                if (verb == "skip") return handle_skip_request(*member.replicator(), parameters, caller);
                 if (node.log.replicator().has_withdrawn())
                   return change_page(0, {ChangeOutcome::not_leader, "this node's files are gone", 0, 0});
-                return handle_membership_request(member.changer(), verb, parameters);
+                return handle_membership_request(member.changer(), verb, parameters, caller);
               },
           .actor_hashes =
               [data = node.env.config.data](std::uint64_t after, std::uint64_t last) {
@@ -674,7 +679,7 @@ Result<cluster::MembershipRequest> read_membership_request(const std::string& ve
 }
 
 std::string handle_membership_request(cluster::MembershipChanger& changer, const std::string& verb,
-                                      const Parameters& parameters) {
+                                      const Parameters& parameters, const OperatorName& caller) {
   constexpr int max_wait_ms = 1000;  // The HTTP server closes the connection after 2 s.
   const auto reject = [](std::string why) { return change_page(0, {ChangeOutcome::rejected, std::move(why), 0, 0}); };
   if (verb.empty()) {
@@ -683,6 +688,7 @@ std::string handle_membership_request(cluster::MembershipChanger& changer, const
   }
   auto request = read_membership_request(verb, parameters);
   if (!request) return reject(request.error().message);
+  request->ordered_by = caller;
   const auto request_id = changer.post(std::move(*request));
   if (!request_id) return reject(request_id.error().message);
   constexpr int step_ms = 5;

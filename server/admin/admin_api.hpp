@@ -74,6 +74,7 @@ struct NodeView {
 /// Submits a membership change and returns its outcome. An empty verb returns the outcome of the last change.
 /// Blocks for up to a second.
 [[nodiscard]] std::string handle_membership_request(cluster::MembershipChanger& changer, const std::string& verb,
-                                                    const std::map<std::string, std::string>& parameters);
+                                                    const std::map<std::string, std::string>& parameters,
+                                                    const OperatorName& caller);
 
 }  // namespace lockstep

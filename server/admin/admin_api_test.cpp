@@ -35,12 +35,12 @@ TEST_CASE("invalid membership requests are rejected") {
 
 TEST_CASE("a pending request is reported as waiting and blocks further changes") {
   MembershipChanger changer(1);
-  CHECK(handle_membership_request(changer, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
-  CHECK(handle_membership_request(changer, "promote", {{"node", "0"}}).find(R"("outcome":"rejected")") !=
+  CHECK(handle_membership_request(changer, "", {}, {}).find(R"("outcome":"unknown")") != std::string::npos);
+  CHECK(handle_membership_request(changer, "promote", {{"node", "0"}}, {}).find(R"("outcome":"rejected")") !=
         std::string::npos);
-  CHECK(handle_membership_request(changer, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
-  CHECK(handle_membership_request(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
-  CHECK(handle_membership_request(changer, "remove", {{"node", "4"}}).find("change is in progress") !=
+  CHECK(handle_membership_request(changer, "promote", {{"node", "4"}}, {}).find(R"("change":1,)") != std::string::npos);
+  CHECK(handle_membership_request(changer, "", {}, {}).find(R"("outcome":"waiting")") != std::string::npos);
+  CHECK(handle_membership_request(changer, "remove", {{"node", "4"}}, {}).find("change is in progress") !=
         std::string::npos);
 }
 

@@ -12,6 +12,7 @@
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
+#include "server/admin/membership_proof.hpp"
 
 namespace lockstep {
 namespace {
@@ -22,6 +23,7 @@ struct AdminCall {
   std::string path;
   int timeout_ms;
   std::string token = {};
+  bool has_operator_token = false;
 };
 
 std::string path_or_variable(const std::string& path, const char* variable) {
@@ -40,14 +42,36 @@ Result<std::optional<int>> read_timeout_variable() {
               fmt::format("LOCKSTEP_TIMEOUT_MS: must be an integer from 1 to {}, not '{}'", highest_ms, text));
 }
 
+/// Returns the file with the operator's token, or "" if there is none for this address. Over TLS, it comes from
+/// --token-file or the environment. Without TLS, it comes only from --token-file, and only for a loopback address.
+std::string operator_token_file(const AdminAddress& at) {
+  const std::string& file = admin_credentials().token_file;
+  if (at.uses_tls) return path_or_variable(file, "LOCKSTEP_ADMIN_TOKEN_FILE");
+  return is_loopback(at.endpoint) ? file : "";
+}
+
+Result<HttpChallenge> membership_challenge(const std::string& public_key) {
+  const std::string nonce = LOCKSTEP_TRY(random_secret());
+  const auto check = [=](const HttpResponse& response, std::string_view binding) -> Result<void> {
+    if (response.status == 200 && is_valid_proof(response.body, public_key, nonce, binding)) return {};
+    return fail(ErrorCode::unsupported,
+                "the server has not proved that it belongs to the cluster, so it gets no token; if you trust this "
+                "address, name it with --admin");
+  };
+  return HttpChallenge{"/proof?nonce=" + nonce, check};
+}
+
 Result<HttpResponse> send_call(const AdminCall& call) {
-  return send_http_call({.to = call.at.endpoint,
-                         .uses_tls = call.at.uses_tls,
-                         .ca_file = admin_authority_file(),
-                         .method = call.method,
-                         .target = call.path,
-                         .token = call.token,
-                         .timeout_ms = call.timeout_ms});
+  HttpCall http{.to = call.at.endpoint,
+                .uses_tls = call.at.uses_tls,
+                .ca_file = admin_authority_file(),
+                .method = call.method,
+                .target = call.path,
+                .token = call.token,
+                .timeout_ms = call.timeout_ms};
+  if (call.has_operator_token && !call.at.is_named)
+    http.challenge = LOCKSTEP_TRY(membership_challenge(call.at.public_key));
+  return send_http_call(http);
 }
 
 /// Extracts the path of the node's token file from the body of a 401 response. The path follows the first line.
@@ -57,13 +81,12 @@ std::string named_token_file(std::string body) {
   return body;
 }
 
-/// Adds an admin token to `call`. Over TLS, uses the token from --token-file or the environment. Without TLS, uses
-/// --token-file only for a loopback address. Otherwise reads the token that the node generated for clients on its own
-/// host from `local_file`.
+/// Adds the operator's token to `call`, if there is one. Otherwise reads the token that the node generated for clients
+/// on its own host from `local_file`.
 Result<void> add_token(AdminCall& call, const std::string& local_file) {
-  std::string file = admin_credentials().token_file;
-  if (call.at.uses_tls) file = path_or_variable(file, "LOCKSTEP_ADMIN_TOKEN_FILE");
-  if (!file.empty() && (call.at.uses_tls || is_loopback(call.at.endpoint))) {
+  const std::string file = operator_token_file(call.at);
+  call.has_operator_token = !file.empty();
+  if (call.has_operator_token) {
     call.token = LOCKSTEP_TRY(read_admin_token(file));
     return {};
   }
@@ -87,7 +110,10 @@ Error error_of_reply(const AdminCall& call, const Result<HttpResponse>& reply) {
   if (reply->status == 401 && call.path.starts_with("/backup"))
     return {ErrorCode::usage, "the node rejected the token; use the token in the node's [backup] token_file"};
   if (reply->status == 401)
-    return {ErrorCode::usage, "the node rejected the admin token; use the token in the node's [admin] token_file"};
+    return {ErrorCode::usage,
+            "the node rejected the admin token; use one of the node's [admin] token_file or operators"};
+  if (reply->status == 403)
+    return {ErrorCode::usage, "the node rejected the request: " + reply->body.substr(0, reply->body.find('\n'))};
   if (reply->status == 422) return {ErrorCode::usage, reply->body.substr(0, reply->body.find('\n'))};
   if (reply->status == 426)
     return {ErrorCode::usage, fmt::format("remote access needs TLS; use https://{}", call.at.endpoint.text())};
@@ -100,6 +126,9 @@ Error error_of_reply(const AdminCall& call, const Result<HttpResponse>& reply) {
 }
 
 Result<std::string> admin_request(AdminCall& call) {
+  // A server that needs the proof must give it even for an open page, or a stranger could pose as a member.
+  if (!call.at.is_named && !operator_token_file(call.at).empty()) LOCKSTEP_TRY(add_token(call, ""));
+
   Result<HttpResponse> reply = send_call(call);
   // Retry with a token. Allow two attempts, because the node may reopen its data directory in between, which replaces
   // its local token.
@@ -113,6 +142,12 @@ Result<std::string> admin_request(AdminCall& call) {
 }
 
 }  // namespace
+
+Result<AdminAddress> parse_named_address(const std::string& text) {
+  AdminAddress at = LOCKSTEP_TRY(parse_admin_address(text));
+  at.is_named = true;
+  return at;
+}
 
 AdminCredentials& admin_credentials() {
   static AdminCredentials credentials;
@@ -138,8 +173,9 @@ Result<std::string> admin_get(const AdminAddress& at, const std::string& path, i
 }
 
 Result<NodeStatus> get_status(const AdminAddress& at, int timeout_ms) {
-  auto status = decode_status(LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms)));
-  if (status && status->redacted) {
+  AdminCall call{at, "GET", "/status", timeout_ms};
+  auto status = decode_status(LOCKSTEP_TRY(admin_request(call)));
+  if (status && status->redacted && call.token.empty()) {
     if (const auto page = admin_get(at, "/status?details=yes", timeout_ms)) status = decode_status(*page);
   }
   if (status) return status;

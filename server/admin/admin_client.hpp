@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A blocking HTTP client for a node's admin server. It presents a token when the server asks for one. Thread-safe.
+/// A blocking HTTP client for a node's admin server. It presents a token when the server asks for one. An address that
+/// the operator has not named gets the operator's token only after a proof (membership_proof.hpp). Thread-safe.
 
 #include <string>
 
@@ -17,6 +18,9 @@ struct AdminCredentials {
   std::string ca_file;     ///< Defaults to LOCKSTEP_ADMIN_CA_FILE, and then to the system's CAs.
 };
 
+/// Parses an address that the operator has supplied, and so trusts with a token. Never pass text from a server.
+[[nodiscard]] Result<AdminAddress> parse_named_address(const std::string& text);
+
 /// Returns the credentials of this process. Set them before the first request.
 [[nodiscard]] AdminCredentials& admin_credentials();
 
@@ -30,7 +34,8 @@ struct AdminCredentials {
 [[nodiscard]] int default_timeout_ms(int usual_ms);
 
 /// Sends a GET and returns the response body. `timeout_ms` applies as in HttpCall. Fails
-/// with ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
+/// with ErrorCode::usage if access is denied, and with ErrorCode::unsupported if the proof fails. Any other failure is
+/// ErrorCode::incomplete.
 [[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
 
 /// Reads /status, with the parts that need the token if this user has it. Fails like admin_get(), and if the reply is

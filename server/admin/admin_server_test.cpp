@@ -79,7 +79,7 @@ int idle_client(const io::Endpoint& to, const std::string& sent) {
 std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}, HttpTimeouts timeouts = no_timeouts) {
   const auto page = [](auto...) { return std::string("x"); };
   const auto broken = []() -> std::string { throw std::runtime_error("broken"); };
-  const auto echo = [](std::string text, const std::map<std::string, std::string>& parameters) {
+  const auto echo = [](std::string text, const std::map<std::string, std::string>& parameters, const OperatorName&) {
     for (const auto& [name, value] : parameters) text += "," + name + "=" + value;
     return text;
   };

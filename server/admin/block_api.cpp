@@ -16,7 +16,7 @@
 namespace lockstep {
 
 std::string handle_block_request(const NodeView& node, const std::string& verb,
-                                 std::map<std::string, std::string> parameters) {
+                                 std::map<std::string, std::string> parameters, const OperatorName& caller) {
   const auto reply = [&](const char* outcome, const std::string& message, std::uint64_t batch = 0) {
     return json_text(
         {{"schema", "lockstep.cluster.block/1"}, {"outcome", outcome}, {"message", message}, {"batch", batch}});
@@ -30,18 +30,18 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
   const RecordKind kind = verb == "block" ? RecordKind::block : RecordKind::unblock;
   const BlockOrder order{principal, *attempt};
   if (node.state.is_log_only() && !node.state.fence()) {
-    const std::optional<std::uint64_t> batch = commit_while_waiting(node, {kind, object_bytes(order)});
+    const std::optional<std::uint64_t> batch = commit_while_waiting(node, {caller, kind, object_bytes(order)});
     if (!batch) return reply("not_leader", node.not_leader_text());
-    log(LogLevel::info, "admin", "an operator {}s principal {}", verb, principal);
+    log(LogLevel::info, "admin", "operator {} {}s principal {}", caller.text(), verb, principal);
     return reply("done", "", *batch);
   }
 
   const BlockedPrincipals& blocked = node.state.execution().blocked();
   const auto has_executed = [&] { return blocked.find_receipt(kind, order).has_value(); };
   if (!has_executed()) {
-    if (append_operator_record(node, {kind, object_bytes(order)}, has_executed) == RecordReceipt::not_leader)
+    if (append_operator_record(node, {caller, kind, object_bytes(order)}, has_executed) == RecordReceipt::not_leader)
       return reply("not_leader", node.not_leader_text());
-    log(LogLevel::info, "admin", "an operator {}s principal {}", verb, principal);
+    log(LogLevel::info, "admin", "operator {} {}s principal {}", caller.text(), verb, principal);
   }
 
   const auto receipt = blocked.find_receipt(kind, order);

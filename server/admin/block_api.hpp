@@ -19,7 +19,8 @@ namespace lockstep {
 
 /// Handles the verbs "block" and "unblock". May block, as append_operator_record() does.
 [[nodiscard]] std::string handle_block_request(const NodeView& node, const std::string& verb,
-                                               std::map<std::string, std::string> parameters);
+                                               std::map<std::string, std::string> parameters,
+                                               const OperatorName& caller);
 
 /// Lists the principals that are blocked on this node.
 [[nodiscard]] std::string blocked_page(const NodeView& node);

@@ -41,7 +41,6 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
     page.update({{"name", bundle.filename().string()}, {"evidence_bytes", size}});
     return HttpResponse{200, json_text(page), "application/json"};
   }
-  if (request.path != "/bundle/evidence") return HttpResponse{404};
   std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
   const auto offset = parse_decimal<std::uint64_t>(parameters["offset"]);
   if (!offset || *offset >= size) return HttpResponse{400, "'offset' must be a byte offset within the evidence file\n"};

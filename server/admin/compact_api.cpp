@@ -34,7 +34,8 @@ Result<void> require_memory_for_copy(const NodeView& node, const Address& actor)
 
 }  // namespace
 
-std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters) {
+std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters,
+                                   const OperatorName& caller) {
   nlohmann::json page{{"schema", "lockstep.cluster.compact/1"}};
   const auto reply = [&](const char* outcome, const std::string& message = "") {
     page["outcome"] = outcome;
@@ -58,10 +59,10 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
     if (!node.accepts_records()) return reply("not_leader", node.not_leader_text());
     if (const Result<void> fits = require_memory_for_copy(node, path->actor); !fits)
       return reply("rejected", fmt::format("cannot compact {}: {}", name, fits.error().message));
-    if (append_operator_record(node, {RecordKind::compact, object_bytes(*attempt), path->actor}) ==
+    if (append_operator_record(node, {caller, RecordKind::compact, object_bytes(*attempt), path->actor}) ==
         RecordReceipt::not_leader)
       return reply("not_leader", node.not_leader_text());
-    log(LogLevel::info, "admin", "an operator compacts {}", name);
+    log(LogLevel::info, "admin", "operator {} compacts {}", caller.text(), name);
     return reply("waiting");
   }
   Execution& execution = node.state.execution();

@@ -14,6 +14,7 @@
 namespace lockstep {
 
 /// May block, as append_operator_record() does.
-[[nodiscard]] std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters);
+[[nodiscard]] std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters,
+                                                 const OperatorName& caller);
 
 }  // namespace lockstep

@@ -30,6 +30,7 @@
 #include "base/host_limits.hpp"
 #include "clients/cpp/socket.hpp"
 #include "runtime/io/sockets.hpp"
+#include "server/admin/membership_proof.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {
@@ -244,12 +245,12 @@ HttpRequest decode_request(const beast::http::request<beast::http::string_body>&
 
 std::string response_header(const HttpResponse& response) {
   std::string header = fmt::format(
-      "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n"
+      "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: {}\r\n"
       // Allow a page from this server to load scripts and data only from this server.
       "Content-Security-Policy: default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n"
       "X-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n",
       response.status, view_of(beast::http::obsolete_reason(beast::http::int_to_status(response.status))),
-      response.content_type, response.body.size());
+      response.content_type, response.body.size(), response.keeps_connection ? "keep-alive" : "close");
   if (response.location != nullptr) header += fmt::format("Location: {}\r\n", response.location);
   if (response.status == 401) header += "WWW-Authenticate: Bearer\r\n";
   return header + "\r\n";
@@ -335,7 +336,7 @@ class HttpServer::Connection {
     return nullptr;
   }
 
-  HttpOutcome serve() {
+  HttpOutcome serve(bool is_first_request = true) {
     HttpStream<true> stream(socket_, deadline_);
     HttpOutcome received = stream.read_header();
     if (received && beast::iequals(stream.message()[beast::http::field::expect], "100-continue"))
@@ -343,7 +344,14 @@ class HttpServer::Connection {
     if (received) received = stream.read();
     if (received) {
       stage_.store(Stage::handling, std::memory_order_relaxed);
-      const HttpResponse response = answer(decode_request(stream.message()));
+      HttpResponse response = answer(decode_request(stream.message()));
+      response.keeps_connection &= is_first_request && stream.message().keep_alive();
+      if (response.keeps_connection) {
+        stage_.store(Stage::reading, std::memory_order_relaxed);
+        LOCKSTEP_TRY(stream.write(response_header(response) + response.body));
+        return serve(/*is_first_request=*/false);
+      }
+
       stage_.store(response.is_for_operator ? Stage::responding_to_operator : Stage::responding_to_stranger,
                    std::memory_order_relaxed);
       stream.extend_by_progress(server_.timeouts_.response);
@@ -361,6 +369,8 @@ class HttpServer::Connection {
   HttpResponse answer(HttpRequest request) const try {
     request.is_local = remote_host_.empty();
     request.is_encrypted = is_encrypted_;
+    request.address = io::endpoints_of(descriptor()).remote.host;
+    request.binding = channel_binding(socket_, ConnectionEnd::server);
     return server_.handler_(request);
   } catch (...) {
     return {500};
@@ -490,35 +500,49 @@ std::shared_ptr<ssl_ctx_st> HttpServer::tls_context() {
   return tls_;
 }
 
-Result<HttpResponse> send_http_call(const HttpCall& call) {
-  // Loading the certificates is slow, and a server closes a connection that stays silent. So it comes first.
-  const auto context =
-      client::TlsContext::create({.tls = call.uses_tls, .authority = call.uses_tls ? call.ca_file : ""});
-  if (!context) return fail(ErrorCode::usage, context.error() + "; check --tls-ca");
-  const auto deadline = [&] { return SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms); };
-  auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline());
-  if (!socket)
-    return fail(ErrorCode::incomplete,
-                socket.error() + "; check that the node is running and that this is its admin address");
-  if (call.uses_tls) socket->start_tls(*context, call.to.host);
+namespace {
+
+Result<HttpResponse> exchange_on(client::ClientSocket& socket, const HttpCall& call, bool is_last) {
   // Without TLS, the server accepts only localhost or an IP address as the Host.
-  std::string request =
-      fmt::format("{} {} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", call.method,
-                  url_encode(call.target, "-_.~:@/?&=,%"), call.uses_tls ? call.to.text() : "localhost");
+  std::string request = fmt::format("{} {} HTTP/1.1\r\nHost: {}\r\nConnection: {}\r\n", call.method,
+                                    url_encode(call.target, "-_.~:@/?&=,%"),
+                                    call.uses_tls ? call.to.text() : "localhost", is_last ? "close" : "keep-alive");
   if (call.method == "POST") request += "Content-Length: 0\r\n";
   if (!call.token.empty()) request += fmt::format("Authorization: Bearer {}\r\n", call.token);
-  HttpStream<false> stream(*socket, deadline());
+  HttpStream<false> stream(socket, SteadyClock::now());
   stream.extend_by_progress(std::chrono::milliseconds(call.timeout_ms));
   HttpOutcome exchanged = stream.write(request + "\r\n");
   if (exchanged) exchanged = stream.read();
   if (exchanged) return HttpResponse{stream.message().result_int(), std::move(stream.message().body())};
-  if (socket->has_untrusted_peer())
+  if (socket.has_untrusted_peer())
     return fail(ErrorCode::usage,
                 "cannot verify the certificate; check --tls-ca, and that the certificate names this host and has not "
                 "expired");
   return fail(ErrorCode::incomplete,
               fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", call.target,
                           call.timeout_ms, exchanged.error().reason));
+}
+
+}  // namespace
+
+Result<HttpResponse> send_http_call(const HttpCall& call) {
+  // Loading the certificates is slow, and a server closes a connection that stays silent. So it comes first.
+  const auto context =
+      client::TlsContext::create({.tls = call.uses_tls, .authority = call.uses_tls ? call.ca_file : ""});
+  if (!context) return fail(ErrorCode::usage, context.error() + "; check --tls-ca");
+  const client::Deadline deadline = SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms);
+  auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline);
+  if (!socket)
+    return fail(ErrorCode::incomplete,
+                socket.error() + "; check that the node is running and that this is its admin address");
+  if (call.uses_tls) socket->start_tls(*context, call.to.host);
+  if (!call.challenge) return exchange_on(*socket, call, /*is_last=*/true);
+
+  const HttpCall first{
+      .to = call.to, .uses_tls = call.uses_tls, .target = call.challenge->target, .timeout_ms = call.timeout_ms};
+  const HttpResponse answer = LOCKSTEP_TRY(exchange_on(*socket, first, /*is_last=*/false));
+  LOCKSTEP_TRY(call.challenge->check(answer, channel_binding(*socket, ConnectionEnd::client)));
+  return exchange_on(*socket, call, /*is_last=*/true);
 }
 
 Result<std::string> download_https(const std::string& url, const std::stop_token& stop) try {

@@ -2,12 +2,14 @@
 #pragma once
 
 /// The blocking HTTP/1.1 server and client of the admin port. Boost.Beast parses the messages, and the client library's
-/// socket provides TLS 1.3. Each connection carries one request. Neither side raises SIGPIPE.
+/// socket provides TLS 1.3. A connection carries one request, which a challenge may precede. Neither side raises
+/// SIGPIPE.
 
 #include <chrono>
 #include <functional>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <set>
 #include <stop_token>
 #include <string>
@@ -35,6 +37,8 @@ struct HttpRequest {
   bool has_origin = false;         ///< The request has an Origin header, as sent on behalf of a web page.
   bool is_local = false;           ///< The client is on this host.
   bool is_encrypted = false;
+  std::string address = {};  ///< The client's IP address.
+  std::string binding = {};  ///< See channel_binding().
 };
 
 struct HttpResponse {
@@ -43,6 +47,7 @@ struct HttpResponse {
   const char* content_type = "text/plain";
   const char* location = nullptr;  ///< The target of a redirect.
   bool is_for_operator = false;    ///< The request had a valid token, so strangers cannot interrupt the response.
+  bool keeps_connection = false;   ///< One more request may follow, within the time limit of the first.
 };
 
 struct HttpTimeouts {
@@ -89,6 +94,13 @@ class HttpServer {
   std::thread acceptor_;
 };
 
+/// A GET request without a token, which precedes a call on its connection.
+struct HttpChallenge {
+  std::string target;
+  /// The call is sent only if this function succeeds. `binding` is the connection's channel_binding().
+  std::function<Result<void>(const HttpResponse&, std::string_view binding)> check;
+};
+
 /// A request without a body.
 struct HttpCall {
   io::Endpoint to;
@@ -98,10 +110,12 @@ struct HttpCall {
   std::string target = {};  ///< The path and the query.
   std::string token = {};   ///< The bearer token, or empty.
   int timeout_ms = 0;       ///< Applies to connecting, to the first 4 KiB of the exchange, and to each later 4 KiB.
+  std::optional<HttpChallenge> challenge = {};
 };
 
 /// Returns the status and the body of the response, which may have up to 256 MiB. Fails with ErrorCode::usage unless
-/// the server's certificate is valid for `call.to`. Any other failure is ErrorCode::incomplete. Thread-safe.
+/// the server's certificate is valid for `call.to`. Passes on the error of a challenge. Any other failure is
+/// ErrorCode::incomplete. Thread-safe.
 [[nodiscard]] Result<HttpResponse> send_http_call(const HttpCall& call);
 
 /// Returns the body at an HTTPS URL, such as an identity provider's keys. Requires TLS 1.2 or later, a certificate that

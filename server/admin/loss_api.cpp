@@ -50,9 +50,9 @@ std::string describe_send(const Application& application, const SkippedSend& sen
 
 }  // namespace
 
-std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_token) {
+std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_details) {
   const Execution& execution = node.state.execution();
-  const std::vector<SkippedSend> sends = has_token ? execution.skipped_sends() : std::vector<SkippedSend>();
+  const std::vector<SkippedSend> sends = has_details ? execution.skipped_sends() : std::vector<SkippedSend>();
 
   std::vector<NodeStatus::Loss> described;
   for (const Loss& loss : execution.losses()) {
@@ -63,7 +63,8 @@ std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_tok
   return described;
 }
 
-std::string handle_dismiss_request(const NodeView& node, std::map<std::string, std::string> parameters) {
+std::string handle_dismiss_request(const NodeView& node, std::map<std::string, std::string> parameters,
+                                   const OperatorName& caller) {
   const Execution& execution = node.state.execution();
   const auto reply = [&](const char* outcome, const std::string& message) {
     return json_text({{"schema", "lockstep.cluster.dismiss/1"},
@@ -89,10 +90,11 @@ std::string handle_dismiss_request(const NodeView& node, std::map<std::string, s
   const auto is_dismissed = [&] {
     return std::ranges::all_of(execution.losses(), [&](const Loss& loss) { return loss.latest > *seen; });
   };
-  const RecordReceipt receipt = append_operator_record(node, {RecordKind::dismiss, object_bytes(*seen)}, is_dismissed);
+  const RecordReceipt receipt =
+      append_operator_record(node, {caller, RecordKind::dismiss, object_bytes(*seen)}, is_dismissed);
   if (receipt == RecordReceipt::not_leader) return reply("not_leader", node.not_leader_text());
 
-  log(LogLevel::info, "admin", "an operator dismisses the losses up to invocation {}", seen->text());
+  log(LogLevel::info, "admin", "operator {} dismisses the losses up to invocation {}", caller.text(), seen->text());
   if (receipt == RecordReceipt::pending)
     return reply("incomplete", "the dismissal has not been committed and executed yet; run the command again");
   return reply("done", "");

@@ -15,9 +15,10 @@
 namespace lockstep {
 
 /// Returns the value of NodeStatus::losses.
-[[nodiscard]] std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_token);
+[[nodiscard]] std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_details);
 
 /// May block, as append_operator_record() does.
-[[nodiscard]] std::string handle_dismiss_request(const NodeView& node, std::map<std::string, std::string> parameters);
+[[nodiscard]] std::string handle_dismiss_request(const NodeView& node, std::map<std::string, std::string> parameters,
+                                                 const OperatorName& caller);
 
 }  // namespace lockstep

@@ -17,6 +17,7 @@
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/executor/indexes/metric_sums.hpp"
 #include "server/admin/admin_api.hpp"
+#include "server/admin/audit_log.hpp"
 
 namespace lockstep {
 namespace {
@@ -517,6 +518,11 @@ std::vector<Sample> node_samples(const NodeView& node) {
                  "lockstep_log_dropped_lines_total",
                  "Log lines dropped because the log could not be written.",
                  static_cast<double>(dropped_log_lines()),
+                 {}});
+  all.push_back({Sample::Kind::counter,
+                 "lockstep_admin_rejected_tokens_total",
+                 "Requests to the admin port whose token was rejected.",
+                 static_cast<double>(rejected_admin_tokens()),
                  {}});
   add_clock_samples(node.log.clock().status(), all);
   add_reactor_samples(node.env.reactors, all);

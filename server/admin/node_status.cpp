@@ -30,7 +30,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name,
                                                 leader, stale, lost_batches, accepts_requests, last_batch, last_term,
                                                 durable_batch, committed_batch, applied_batch, recovering,
                                                 resumed_after_batch, installing, transferring_to, disk_full, members,
-                                                admin_members, fetching, repairing)
+                                                admin_members, public_key, fetching, repairing)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Clock, alarm, offset_ms)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_snapshot, attempt, term, plan,
                                                 expected_pause_ms, reason, pause_ms, expected_save_ms, save_ms)

@@ -72,6 +72,7 @@ struct NodeStatus {
     bool disk_full = false;
     std::vector<Member> members = {};
     std::vector<std::string> admin_members = {};  ///< The setting [admin] members.
+    std::string public_key = {};                  ///< See MembershipKey. The admin server adds it.
     std::optional<Fetch> fetching = {};
     std::optional<Repair> repairing = {};
   };

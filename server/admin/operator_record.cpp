@@ -4,10 +4,6 @@
 #include <chrono>
 #include <future>
 #include <thread>
-#include <utility>
-#include <vector>
-
-#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 
@@ -15,9 +11,8 @@ namespace {
 
 RecordReceipt append_and_wait(const NodeView& node, const OperatorRecord& record,
                               const std::function<bool()>& has_taken_effect) {
-  RecordHeader header{.kind = record.kind};
-  std::vector<std::byte> body = record_body(header, {}, record.actor, record.payload);
-  std::future<bool> is_appended = node.log.replicator().append_record(header, std::move(body));
+  std::future<bool> is_appended =
+      node.log.replicator().append_record(record.kind, record.actor, record.payload, record.ordered_by);
   if (node.env.config.is_simulated) return RecordReceipt::pending;
 
   // The HTTP server closes the connection after 2 s.

@@ -15,6 +15,7 @@
 namespace lockstep {
 
 struct OperatorRecord {
+  OperatorName ordered_by;
   RecordKind kind;
   std::span<const std::byte> payload;
   Address actor = {};  ///< For the kinds that name one.

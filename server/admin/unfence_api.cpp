@@ -172,7 +172,8 @@ Result<DoubtedRequests> own_replies(const NodeView& node, const HistoryBreak& ra
   return list_doubted(directory, range, evidence ? recorded_replies(*evidence, range) : RepliesBySeq());
 }
 
-Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters parameters) {
+Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters parameters,
+                                         const OperatorName& caller) {
   const std::string step = parameters["step"];
   parameters.erase("step");
   std::map<std::string, std::uint64_t> numbers{
@@ -195,16 +196,17 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
     return fail(ErrorCode::usage, "the break has no batches");
   if (step == "break" && range.exists() && range.last_batch <= node.log.sealed_index()) {
     // The command plans again after each step, so it finds a new leader by itself.
-    const RecordReceipt receipt = append_operator_record(node, {RecordKind::history_break, object_bytes(range)});
+    const RecordReceipt receipt =
+        append_operator_record(node, {caller, RecordKind::history_break, object_bytes(range)});
     if (receipt != RecordReceipt::not_leader)
       log(LogLevel::warning, "admin", "recording a break in the history: {}", range.text());
   } else if (step == "fence" && node.env.is_member() && !node.state.is_log_only()) {
     node.log.replicator().order_fence(numbers["batch"]);
   } else if (step == "resume") {
-    LOCKSTEP_TRY(
-        node.state.order_unfence(range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume, range));
+    LOCKSTEP_TRY(node.state.order_unfence(range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume,
+                                          range, caller));
   } else if (step == "fetch") {
-    LOCKSTEP_TRY(node.state.order_unfence(cluster::Fence::Next::fetch, {}));
+    LOCKSTEP_TRY(node.state.order_unfence(cluster::Fence::Next::fetch, {}, caller));
   } else {
     return fail(ErrorCode::usage, "invalid step; use `lockstep recover unfence`");
   }
@@ -213,9 +215,9 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
 
 }  // namespace
 
-std::string handle_unfence_request(const NodeView& node, UnfenceParameters parameters) {
+std::string handle_unfence_request(const NodeView& node, UnfenceParameters parameters, const OperatorName& caller) {
   nlohmann::json page{{"schema", "lockstep.cluster.unfence-step/1"}};
-  const auto result = take_unfence_step(node, std::move(parameters));
+  const auto result = take_unfence_step(node, std::move(parameters), caller);
   if (result)
     page["result"] = *result;
   else

@@ -22,6 +22,7 @@
 #include <string>
 #include <vector>
 
+#include "journal/format/operator_name.hpp"
 #include "replay/debugger/doubted_requests.hpp"
 #include "runtime/cluster/recovery/unfence_plan.hpp"
 #include "server/admin/dispute_replay.hpp"
@@ -32,7 +33,8 @@ struct NodeView;
 using UnfenceParameters = std::map<std::string, std::string>;
 
 /// Returns the JSON reply to one step. Thread-safe.
-[[nodiscard]] std::string handle_unfence_request(const NodeView& node, UnfenceParameters parameters);
+[[nodiscard]] std::string handle_unfence_request(const NodeView& node, UnfenceParameters parameters,
+                                                 const OperatorName& caller);
 
 /// What replays say about a dispute.
 struct DisputeVerdict {

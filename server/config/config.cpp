@@ -307,7 +307,9 @@ std::vector<Key> make_config_keys() {
       text("clients", "rate_limit_exempt", &NodeConfig::rate_limit_exempt,
            "Principals without a rate limit, such as your own services, separated by spaces or commas."),
       text("admin", "token_file", &NodeConfig::admin_token_file,
-           "File with the token for remote access to the admin server."),
+           "File with a token for the admin server that has all roles."),
+      text("admin", "operators", &NodeConfig::admin_operators,
+           "File with the operators' names, tokens and roles. `credentials add --operator` creates it."),
       text("admin", "certificate", &NodeConfig::admin_certificate,
            "PEM certificate file of the admin server. Empty disables TLS."),
       text("admin", "certificate_key", &NodeConfig::admin_certificate_key,
@@ -399,12 +401,15 @@ Result<void> validate_admin(const NodeConfig& config) {
       return fail(ErrorCode::usage, "[admin] members: " + address.error().message);
   if (config.admin.empty()) return {};
   const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
-  if (is_loopback(admin) || (!config.admin_token_file.empty() && !config.admin_certificate.empty())) return {};
-  return fail(ErrorCode::usage,
-              fmt::format("admin address {} is not on loopback, so it needs a token and TLS; set [admin] token_file, "
-                          "certificate and certificate_key, or use 127.0.0.1:PORT with ssh -L; --monitoring exposes "
-                          "only metrics and health checks",
-                          config.admin));
+  const bool has_tokens = !config.admin_token_file.empty() || !config.admin_operators.empty();
+  if (is_loopback(admin) || (has_tokens && !config.admin_certificate.empty())) return {};
+  return fail(
+      ErrorCode::usage,
+      fmt::format(
+          "admin address {} is not on loopback, so it needs a token and TLS; set [admin] token_file or operators, "
+          "certificate and certificate_key, or use 127.0.0.1:PORT with ssh -L; --monitoring exposes "
+          "only metrics and health checks",
+          config.admin));
 }
 
 Result<void> validate_cluster(const NodeConfig& config) {

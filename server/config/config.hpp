@@ -159,6 +159,7 @@ struct NodeConfig {
   std::string http_hosts;
 
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
+  std::string admin_operators;        ///< Path of the file with the operators' names, tokens and roles.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.
   std::string admin_certificate_key;  ///< Path of the private key.
   std::string admin_members;          ///< Admin addresses of all members, for the web console.
@@ -197,12 +198,17 @@ struct NodeConfig {
   std::set<std::string> genesis_keys;  ///< Names of the `genesis` fields that the user set explicitly.
 };
 
+/// The address of an admin port, and the reason to trust it with the operator's token. The token goes there only if
+/// the operator has named the address, or if the server proves that it has the private half of `public_key`. An address
+/// that is parsed from text has neither reason, so pass on the object and not its text().
 struct AdminAddress {
   AdminAddress(io::Endpoint at, bool tls = false) : endpoint(std::move(at)), uses_tls(tls) {}
   [[nodiscard]] std::string text() const { return (uses_tls ? "https://" : "") + endpoint.text(); }
 
   io::Endpoint endpoint;
   bool uses_tls;
+  bool is_named = false;   ///< See parse_named_address().
+  std::string public_key;  ///< See MembershipKey.
 };
 
 /// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.

@@ -10,7 +10,8 @@ namespace lockstep {
 CredentialWatcher::CredentialWatcher(const NodeConfig& config)
     : paths_{config.tls_certificate,       config.tls_certificate_key,     config.admin_certificate,
              config.admin_certificate_key, config.admin_token_file,        config.backup_token_file,
-             config.cluster_certificate,   config.cluster_certificate_key, config.cluster_authority} {
+             config.cluster_certificate,   config.cluster_certificate_key, config.cluster_authority,
+             config.admin_operators} {
   std::erase(paths_, "");
   loaded_ = read_versions();
   last_seen_ = loaded_;

@@ -91,7 +91,7 @@ Result<void> RepairNode::open_admin(const Genesis& genesis) {
 
 std::vector<Result<void>> RepairNode::reload() {
   if (!admin_) return {member_->reload_certificate()};
-  return {member_->reload_certificate(), admin_->load_token(config_), admin_->load_certificate(config_)};
+  return {member_->reload_certificate(), admin_->load_tokens(config_), admin_->load_certificate(config_)};
 }
 
 AdminHandlers RepairNode::admin_handlers() const {

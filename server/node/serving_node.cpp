@@ -359,7 +359,7 @@ AdminHandlers ServingNode::admin_handlers() const {
 std::vector<Result<void>> ServingNode::reload() {
   if (ActorLog* const actor_log = state_->actor_log()) actor_log->reopen();
   std::vector<Result<void>> results;
-  if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
+  if (admin_) results = {admin_->load_tokens(config_), admin_->load_certificate(config_)};
   if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   results.push_back(member_.reload_certificate());
   results.push_back(access_->reload_certificate());

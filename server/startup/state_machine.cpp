@@ -668,7 +668,8 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
   return {};
 }
 
-Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed) {
+Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed,
+                                         const OperatorName& ordered_by) {
   using Next = cluster::Fence::Next;
   if (!fence_) return fail(ErrorCode::incomplete, "the member is no longer fenced; run the command again");
 
@@ -679,6 +680,7 @@ Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const Histor
     if (!is_new) return;
     fence.next = next;
     fence.confirmed_break = confirmed;
+    fence.ordered_by = ordered_by;
   }));
   if (is_new) has_unfence_order_.store(true, std::memory_order_relaxed);
   return {};

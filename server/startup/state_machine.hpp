@@ -117,7 +117,8 @@ class StateMachine {
   /// Returns the newest checkpoint that was in the hash log before this start, or zeros.
   [[nodiscard]] const Checkpoint& last_recorded() const { return last_recorded_; }
   /// Stores the next step of a fenced member, which must then be reopened. Thread-safe.
-  [[nodiscard]] Result<void> order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed);
+  [[nodiscard]] Result<void> order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed,
+                                           const OperatorName& ordered_by);
   [[nodiscard]] bool has_unfence_order() const { return has_unfence_order_.load(std::memory_order_relaxed); }
   [[nodiscard]] const std::optional<Crash>& halted_before() const { return halted_before_; }
   /// Returns true if the member has started without its state after a crash.

@@ -183,7 +183,7 @@ bool UpgradeCoordinator::freeze() {
   freeze_ = reports_.begin()->second.record;
   freeze_.reason.clear();
   freeze_.to.frozen_batch = sequencer_.end().index + 1;
-  if (!sequencer_.seal_upgrade(RecordKind::freeze, encode(freeze_))) return false;
+  if (!sequencer_.seal_upgrade(RecordKind::freeze, encode(freeze_), request_.ordered_by)) return false;
   progress_.phase = UpgradePhase::migrating;
   progress_.frozen_batch = freeze_.to.frozen_batch;
   progress_.frozen_at_ns = now_ns_;
@@ -198,7 +198,7 @@ bool UpgradeCoordinator::freeze() {
 
 bool UpgradeCoordinator::activate() {
   const UpgradeRecord& agreed = reports_.begin()->second.record;
-  if (!sequencer_.seal_upgrade(RecordKind::activate, encode(agreed))) return false;
+  if (!sequencer_.seal_upgrade(RecordKind::activate, encode(agreed), request_.ordered_by)) return false;
   progress_.phase = UpgradePhase::activating;
   log(LogLevel::info, "upgrade", "activating release {} with state root {}", agreed.to.release,
       agreed.new_root.short_hex());
@@ -208,7 +208,8 @@ bool UpgradeCoordinator::activate() {
 bool UpgradeCoordinator::end_abandoned() {
   if (is_frozen() && group_.leads() && group_.term() == progress_.term) {
     freeze_.reason = progress_.reason.substr(0, journaled_reason_bytes);
-    if (group_.is_copying() || !sequencer_.seal_upgrade(RecordKind::abandon, encode(freeze_))) return false;
+    if (group_.is_copying() || !sequencer_.seal_upgrade(RecordKind::abandon, encode(freeze_), request_.ordered_by))
+      return false;
   }
   log(LogLevel::warning, "upgrade", "abandoned the upgrade to release {}: {}", request_.release, progress_.reason);
   return end(UpgradePhase::abandoned);

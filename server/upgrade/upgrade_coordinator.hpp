@@ -40,6 +40,7 @@ struct UpgradeRequest {
   /// After the rehearsal, the upgrade waits this long for proceed(). The plan is lost when the next release starts, so
   /// the caller must read it first.
   std::uint32_t plan_wait_ms = 0;
+  OperatorName ordered_by = {};
 };
 
 /// Returns the --max-pause value to suggest to the operator, in seconds: the expected pause plus at least 50%.

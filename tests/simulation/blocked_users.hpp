@@ -76,7 +76,7 @@ class BlockedUsers {
                      const std::map<std::string, std::string>& query = {}) {
     const ClusterHandler handler =
         members_.is_up(member) ? members_.at(member).node().admin_handlers().cluster : nullptr;
-    return handler ? parse_json(handler(verb, query)) : nlohmann::json();
+    return handler ? parse_json(handler(verb, query, admin_operator.name)) : nlohmann::json();
   }
 
   std::map<std::string, std::int64_t> totals;

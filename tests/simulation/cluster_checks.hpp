@@ -53,7 +53,7 @@ inline Unfencer unfencer_of(SimulatedMembers& members) {
             const ClusterHandler handler =
                 members.is_up(member) ? members.at(member).node().admin_handlers().cluster : nullptr;
             if (!handler) return fail(ErrorCode::incomplete, "the member is down");
-            return handler("unfence", parameters);
+            return handler("unfence", parameters, admin_operator.name);
           }};
 }
 

@@ -180,7 +180,7 @@ TEST_CASE("all members report the same lost messages after a failover, a snapsho
   // The leader fails once the dismissal has committed, and then misses so many losses that it needs a snapshot.
   const std::uint32_t away = members.leader().value();
   const std::string seen = early.at("latest_invocation").get<std::string>();
-  members.at(away).node().admin_handlers().cluster("dismiss", {{"invocation", seen}});
+  members.at(away).node().admin_handlers().cluster("dismiss", {{"invocation", seen}}, admin_operator.name);
   REQUIRE(
       members.wait([&] { return members.at(away).node().admin_handlers().status(false).contains(R"("losses":[])"); }));
   test_clients.kill(away);

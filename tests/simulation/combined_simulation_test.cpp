@@ -399,7 +399,7 @@ class Site {
     if (!handler) return;
     const std::string actor = linked_.below(2) == 0 ? fmt::format("office/{}", linked_.below(offices))
                                                     : fmt::format("{}/{}", link_name(), group_names[1 - group_]);
-    handler("compact", {{"actor", actor}});
+    handler("compact", {{"actor", actor}}, admin_operator.name);
     has_commanded_ = true;
   }
 

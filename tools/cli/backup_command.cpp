@@ -41,18 +41,18 @@ struct BackupRunOptions : BackupPolicy {
   std::string location;
 };
 
-Result<ExitCode> run_backup(BackupRunOptions options) {
+Result<ExitCode> run_backup(const BackupRunOptions& options) {
   const StopSignals signals;
-  options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
   const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
   const auto store = BackupStore::at(options.location);
   SystemClock clock;
   const auto get = [&](std::size_t member, const std::string& path, int timeout_ms) {
-    return admin_get(*parse_admin_address(options.admins[member]), path, timeout_ms);
+    return admin_get(members[member], path, timeout_ms);
   };
   BackupAgent agent({.clock = clock,
                      .store = *store,
-                     .members = options.admins,
+                     .members = address_texts(members),
                      .get = get,
                      .scratch = scratch.path() + "/objects",
                      .writer = static_cast<std::uint16_t>(std::random_device()())},

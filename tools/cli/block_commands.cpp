@@ -86,12 +86,8 @@ Result<void> await_block_order(const AdminAddress& at, std::uint64_t batch, cons
 }
 
 Result<void> change_block(const char* verb, BlockOptions options) {
-  options.admins = LOCKSTEP_TRY(find_members(options.admins));
-  std::vector<AdminAddress> members;
-  for (const std::string& admin : options.admins) {
-    const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
-    members.push_back(at);
-  }
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
+  if (options.admins.empty()) options.admins = {members.front().text()};
   const std::uint64_t batch = LOCKSTEP_TRY(commit_block_order(members, verb, options));
   std::vector<std::string> pending;
   for (const AdminAddress& at : members) {
@@ -115,8 +111,7 @@ Result<void> change_block(const char* verb, BlockOptions options) {
 Result<void> list_blocked(const BlockOptions& options) {
   nlohmann::json newest;
   std::vector<std::string> errors;
-  for (const std::string& admin : LOCKSTEP_TRY(find_members(options.admins))) {
-    const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
+  for (const AdminAddress& at : LOCKSTEP_TRY(find_members(options.admins))) {
     auto page =
         read_block_reply(at, admin_get(at, "/cluster/blocked", options.timeout_ms), "lockstep.cluster.blocked/1");
     if (!page && page.error().code == ErrorCode::usage) return std::unexpected(page.error());

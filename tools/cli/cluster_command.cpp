@@ -37,37 +37,38 @@ struct ClusterChangeOptions {
   bool stays_learner = false;
   bool below_three = false;
   std::vector<std::string> admins;
+  std::vector<AdminAddress> members;  ///< Found from `admins`.
   int timeout_ms = default_timeout_ms(20'000);
   bool json = false;
 };
 
 struct ChangeReply {
-  std::string admin;
+  AdminAddress admin;
   nlohmann::json page;
 
   [[nodiscard]] std::string outcome() const { return page.value("outcome", std::string()); }
   [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
 };
 
-Result<ChangeReply> read_reply(const std::string& admin, const Result<std::string>& body) {
+Result<ChangeReply> read_reply(const AdminAddress& admin, const Result<std::string>& body) {
   if (!body) return std::unexpected(body.error());
   nlohmann::json page = parse_json(*body);
   const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
   if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
       !is_text("message") || !page.contains("change"))
-    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.change/1 JSON", admin));
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: the reply is not valid lockstep.cluster.change/1 JSON", admin.text()));
   return ChangeReply{admin, std::move(page)};
 }
 
 /// Sends the request to one member and polls until it completes or the deadline passes.
-Result<ChangeReply> send_change(const std::string& admin, const std::string& path, int reply_timeout_ms,
+Result<ChangeReply> send_change(const AdminAddress& at, const std::string& path, int reply_timeout_ms,
                                 SteadyClock::time_point until) {
-  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
-  auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
+  auto reply = read_reply(at, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
     const nlohmann::json change = reply->page["change"];
     std::this_thread::sleep_for(retry_interval);
-    reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
+    reply = read_reply(at, admin_get(at, "/cluster", reply_timeout_ms));
     // This must be a reply, because the caller sends the change again after an error.
     if (reply && reply->page["change"] != change)
       reply->page.update({{"change", change},
@@ -85,7 +86,7 @@ Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeO
   const int reply_timeout_ms = std::max(2000, options.timeout_ms / 10);
   Result<ChangeReply> last = fail(ErrorCode::incomplete, "no admin address was given");
   do {
-    for (const std::string& admin : options.admins) {
+    for (const AdminAddress& admin : options.members) {
       auto reply = send_change(admin, path, reply_timeout_ms, until);
       if (!reply && reply.error().code == ErrorCode::usage) return reply;
       const bool has_leader_hint = last && last->outcome() == "not_leader";
@@ -102,7 +103,7 @@ ExitCode report_change(const ChangeReply& reply, bool json) {
   const bool is_done = reply.outcome() == "done";
   if (json) {
     nlohmann::json out = reply.page;
-    out["admin"] = reply.admin;
+    out["admin"] = reply.admin.text();
     print_json_line(out);
   } else if (is_done) {
     fmt::print("done: {}\n", reply.message());
@@ -110,7 +111,7 @@ ExitCode report_change(const ChangeReply& reply, bool json) {
   if (is_done) return ExitCode::success;
   const std::string what =
       reply.outcome() == "waiting" ? "the change is still in progress; run `lockstep cluster status`" : reply.message();
-  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply.admin, reply.outcome(), what)});
+  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply.admin.text(), reply.outcome(), what)});
 }
 
 /// Percent-encodes an address for use in a URL.
@@ -135,13 +136,12 @@ std::string change_path(std::string_view change, const ClusterChangeOptions& opt
 
 /// Sends a membership change to the leader and waits for the outcome.
 Result<ExitCode> cluster_change_command(std::string_view change, ClusterChangeOptions options) {
-  options.admins = LOCKSTEP_TRY(find_members(options.admins));
+  options.members = LOCKSTEP_TRY(find_members(options.admins));
   return report_change(LOCKSTEP_TRY(send_to_leader(change_path(change, options), options)), options.json);
 }
 
-/// Returns what the leader at `admin` knows of the member `node`. Returns nullopt if it does not list that member.
-Result<std::optional<NodeStatus::Member>> leaders_view(const std::string& admin, const ClusterChangeOptions& options) {
-  const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
+/// Returns what the leader at `at` knows of the member `node`. Returns nullopt if it does not list that member.
+Result<std::optional<NodeStatus::Member>> leaders_view(const AdminAddress& at, const ClusterChangeOptions& options) {
   const NodeStatus status = LOCKSTEP_TRY(get_status(at, options.timeout_ms));
   const auto found = std::ranges::find(status.cluster.members, options.node, &NodeStatus::Member::node);
   return found == status.cluster.members.end() ? std::nullopt : std::optional(*found);
@@ -178,7 +178,7 @@ Result<ChangeReply> promote_when_caught_up(const ClusterChangeOptions& options) 
 Result<ExitCode> cluster_add_command(ClusterChangeOptions options) {
   if (options.address.empty() && options.stays_learner)
     return fail(ErrorCode::usage, "--learner needs the peer address of the new member");
-  options.admins = LOCKSTEP_TRY(find_members(options.admins));
+  options.members = LOCKSTEP_TRY(find_members(options.admins));
 
   if (!options.address.empty()) {
     const ChangeReply added = LOCKSTEP_TRY(send_to_leader(change_path("add", options), options));
@@ -247,6 +247,7 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
 
 struct ClusterStatusOptions {
   std::vector<std::string> admins;
+  std::vector<AdminAddress> members;  ///< Found from `admins`.
   int timeout_ms = default_timeout_ms(2000);
   bool strict = false;
   bool quorum = false;
@@ -358,9 +359,9 @@ nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& option
       out["holders"][resource].push_back({{"principal", each.principal}, {"amount", each.amount}});
   if (row.lag) out["lag"] = *row.lag;
   if (row.fenced_at) out["fenced_at"] = *row.fenced_at;
-  if (const auto admin = parse_admin_address(row.admin); admin && options.metrics) {
-    if (const auto text = admin_get(*admin, "/metrics", options.timeout_ms)) out["metrics"] = *text;
-    if (const auto text = admin_get(*admin, "/traffic", options.timeout_ms))
+  if (row.queried && options.metrics) {
+    if (const auto text = admin_get(*row.queried, "/metrics", options.timeout_ms)) out["metrics"] = *text;
+    if (const auto text = admin_get(*row.queried, "/traffic", options.timeout_ms))
       if (nlohmann::json traffic = parse_json(*text); traffic.is_object()) out["traffic"] = std::move(traffic);
   }
   if (row.checkpoint) {
@@ -404,8 +405,8 @@ struct ClockAcceptOptions {
 
 Result<void> accept_clock(const ClockAcceptOptions& options) {
   const int timeout_ms = default_timeout_ms(10'000);
-  const std::string leader = LOCKSTEP_TRY(find_leader_admin(options.admins));
-  const auto at = LOCKSTEP_TRY(parse_admin_address(leader));
+  const AdminAddress at = LOCKSTEP_TRY(find_leader_admin(options.admins));
+  const std::string leader = at.text();
   nlohmann::json page = parse_json(LOCKSTEP_TRY(admin_post(at, "/clock/accept", timeout_ms)));
   if (!page.is_object() || page["schema"] != "lockstep.clock.accept/1" || !page["message"].is_string())
     return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.clock.accept/1 JSON", leader));

@@ -11,6 +11,7 @@
 #include "base/text.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/hash_command.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -269,9 +270,10 @@ void assess_health(ClusterReport& summary) {
   set_verdict(ExitCode::success, {});
 }
 
-Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
-  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
-  return make_cluster_row(admin, LOCKSTEP_TRY(get_status(at, timeout_ms)));
+Result<ClusterRow> query_member(const AdminAddress& at, int timeout_ms) {
+  ClusterRow row = make_cluster_row(at.text(), LOCKSTEP_TRY(get_status(at, timeout_ms)));
+  row.queried = at;
+  return row;
 }
 
 /// Sets the role "deposed" for each member that claims to lead although another member knows a leader in a later term.
@@ -368,19 +370,19 @@ void require_of_members(ClusterReport& summary, Check check) {
   }
 }
 
-ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms) {
+ClusterReport query_cluster(const std::vector<AdminAddress>& admins, int timeout_ms) {
   std::vector<ClusterRow> rows;
   std::vector<HashSource> sources;
-  for (const std::string& admin : admins) {
+  for (const AdminAddress& admin : admins) {
     Result<ClusterRow> row = query_member(admin, timeout_ms);
     if (!row) {
       ClusterRow unreachable_row;
-      unreachable_row.admin = admin;
+      unreachable_row.admin = admin.text();
       unreachable_row.error = row.error();
       rows.push_back(std::move(unreachable_row));
       continue;
     }
-    HashSource source = load_hash_source(admin, timeout_ms);
+    HashSource source = load_hash_source(admin.text(), admin, timeout_ms);
     if (!source.error) {
       row->checkpoint = source.checkpoints.back();
       if (!row->fenced_at) sources.push_back(std::move(source));

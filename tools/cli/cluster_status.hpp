@@ -14,6 +14,7 @@
 #include "replay/core/hash_compare.hpp"
 #include "runtime/core/conditions.hpp"
 #include "server/admin/node_status.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 
@@ -40,6 +41,7 @@ struct ClusterRow {
   std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.
   std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
   NodeStatus status;                        ///< As the member has sent it.
+  std::optional<AdminAddress> queried;      ///< Where it has answered.
 
   [[nodiscard]] bool is_ready() const { return !error && conditions.first_failing(ready_check) == nullptr; }
 };
@@ -69,6 +71,6 @@ struct ClusterReport {
 void require_of_members(ClusterReport& summary, Check check);
 
 /// Queries every admin address and builds the report.
-[[nodiscard]] ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms);
+[[nodiscard]] ClusterReport query_cluster(const std::vector<AdminAddress>& admins, int timeout_ms);
 
 }  // namespace lockstep

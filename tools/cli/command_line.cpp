@@ -181,7 +181,7 @@ std::unexpected<Error> fail_without_actor_code(std::string_view command) {
 
 void add_admin_options(cli::Command command) {
   command.text("--token-file", &admin_credentials().token_file,
-               "File with the admin token; not needed on the node's host");
+               "File with an operator's token; not needed on the node's host");
   command.text("--tls-ca", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
 }
 

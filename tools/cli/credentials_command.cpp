@@ -31,6 +31,8 @@ namespace {
 struct CredentialsOptions {
   std::string file;
   Principal principal = anonymous;
+  std::string operator_name;
+  std::string roles;
   std::string certificate;
   std::string label;
   std::string id;
@@ -73,9 +75,8 @@ Result<void> edit_credentials(const std::string& name, int open_flags, Edit edit
   const Descriptor lock = LOCKSTEP_TRY(lock_credentials(name, open_flags));
   const auto path = std::filesystem::canonical(name);
   std::string text = LOCKSTEP_TRY(read_credentials_file(name));
-  if (text.empty()) text = "# PRINCIPAL KIND:SHA256 LABEL";
-  if (!text.ends_with('\n')) text += '\n';
-  const auto credentials = LOCKSTEP_TRY(parse_credentials(text, name));
+  if (!text.empty() && !text.ends_with('\n')) text += '\n';
+  const auto credentials = LOCKSTEP_TRY(parse_credentials(text, name, holders_of(text)));
   text = LOCKSTEP_TRY(edit(text, credentials));
   LOCKSTEP_TRY(replace_credentials(path, text));
   const Descriptor directory(::open(path.parent_path().c_str(), O_RDONLY | O_CLOEXEC));
@@ -104,30 +105,75 @@ std::string short_id(const Credential& credential) {
   return credential.id.substr(0, credential.id.find(':') + 13);
 }
 
+bool is_of_operator(const Credential& credential) {
+  return credential.holder.name.exists();
+}
+
+/// Returns the first word of the credential's line.
+std::string holder_text(const Credential& credential) {
+  return is_of_operator(credential) ? credential.holder.name.text() : std::to_string(credential.principal);
+}
+
+std::string line_of(const Credential& credential) {
+  std::string line = holder_text(credential) + " " + credential.id;
+  if (is_of_operator(credential)) line += " " + credential.holder.roles.text();
+  if (!credential.label.empty()) line += " " + credential.label;
+  return line + "\n";
+}
+
 nlohmann::json credential_json(const Credential& credential) {
-  return {{"schema", "lockstep.credential/1"},
-          {"id", credential.id},
-          {"principal", credential.principal},
-          {"label", credential.label}};
+  nlohmann::json page{{"schema", "lockstep.credential/1"}, {"id", credential.id}, {"label", credential.label}};
+  if (is_of_operator(credential))
+    page.update({{"operator", credential.holder.name.text()}, {"roles", credential.holder.roles.text()}});
+  else
+    page["principal"] = credential.principal;
+  return page;
 }
 
 void print_credentials(const std::vector<Credential>& credentials, const char* heading, bool as_json) {
-  if (!as_json) fmt::print("{:<24}  {:>9}  LABEL\n", heading, "PRINCIPAL");
-  for (const Credential& each : credentials)
-    as_json ? print_json_line(credential_json(each))
-            : fmt::print("{:<24}  {:>9}  {}\n", short_id(each), each.principal, each.label);
+  if (as_json) {
+    for (const Credential& each : credentials) print_json_line(credential_json(each));
+  } else if (std::ranges::any_of(credentials, is_of_operator)) {
+    fmt::print("{:<24}  {:<16}  {:<24}  LABEL\n", heading, "OPERATOR", "ROLES");
+    for (const Credential& each : credentials)
+      fmt::print("{:<24}  {:<16}  {:<24}  {}\n", short_id(each), holder_text(each), each.holder.roles.text(),
+                 each.label);
+  } else {
+    fmt::print("{:<24}  {:>9}  LABEL\n", heading, "PRINCIPAL");
+    for (const Credential& each : credentials)
+      fmt::print("{:<24}  {:>9}  {}\n", short_id(each), each.principal, each.label);
+  }
+}
+
+/// Returns nobody if the options describe a client.
+Result<Operator> operator_to_add(const CredentialsOptions& options) {
+  const bool is_operator = !options.operator_name.empty() || !options.roles.empty();
+  if (is_operator == (options.principal != anonymous))
+    return fail(ErrorCode::usage,
+                "either --principal is required for a client, or --operator and --roles for an operator");
+  if (!is_operator) return Operator();
+
+  if (!options.certificate.empty()) return fail(ErrorCode::usage, "an operator needs a token; omit --certificate");
+  return parse_operator(options.operator_name, options.roles);
 }
 
 Result<void> add_credential(const CredentialsOptions& options) {
   if (std::ranges::any_of(options.label, [](unsigned char c) { return c < ' '; }))
     return fail(ErrorCode::usage, "--label must not contain control characters");
+  const Operator holder = LOCKSTEP_TRY(operator_to_add(options));
   const std::string token = LOCKSTEP_TRY(options.certificate.empty() ? generate_token() : std::string());
   const std::string id = LOCKSTEP_TRY(token.empty() ? read_certificate_id(options.certificate) : token_id(token));
-  const Credential added{options.principal, id, options.label};
+  const Credential added{.principal = options.principal, .id = id, .label = options.label, .holder = holder};
+
   const auto append = [&](const std::string& text, const std::vector<Credential>& all) -> Result<std::string> {
     if (std::ranges::count(all, id, &Credential::id) != 0)
       return fail(ErrorCode::usage, fmt::format("{} already lists {}; revoke it first", options.file, short_id(added)));
-    return fmt::format("{}{} {}{}{}\n", text, added.principal, id, added.label.empty() ? "" : " ", added.label);
+    if (!all.empty() && is_of_operator(all.front()) != is_of_operator(added))
+      return fail(ErrorCode::usage, options.file + " cannot list both clients and operators; use two files");
+
+    const char* const heading =
+        is_of_operator(added) ? "# NAME token:SHA256 ROLES LABEL\n" : "# PRINCIPAL KIND:SHA256 LABEL\n";
+    return (text.empty() ? heading : text) + line_of(added);
   };
   LOCKSTEP_TRY(edit_credentials(options.file, O_CREAT, append));
   if (options.json) {
@@ -135,7 +181,8 @@ Result<void> add_credential(const CredentialsOptions& options) {
     if (!token.empty()) page["token"] = token;
     print_json_line(page);
   } else {
-    fmt::print(stderr, "added {} for principal {}\n", short_id(added), added.principal);
+    fmt::print(stderr, "added {} for {} {}\n", short_id(added), is_of_operator(added) ? "operator" : "principal",
+               holder_text(added));
     if (!token.empty()) fmt::print("{}\n", token);
   }
   return {};
@@ -143,18 +190,18 @@ Result<void> add_credential(const CredentialsOptions& options) {
 
 Result<void> list_credentials(const CredentialsOptions& options) {
   const std::string text = LOCKSTEP_TRY(read_credentials_file(options.file));
-  print_credentials(LOCKSTEP_TRY(parse_credentials(text, options.file)), "ID", options.json);
+  print_credentials(LOCKSTEP_TRY(parse_credentials(text, options.file, holders_of(text))), "ID", options.json);
   return {};
 }
 
 Result<void> revoke_credentials(const CredentialsOptions& options) {
-  if (options.id.empty() == (options.principal == anonymous))
-    return fail(ErrorCode::usage, "pass either an ID that `credentials list` prints, or --principal");
+  if (int{!options.id.empty()} + int{options.principal != anonymous} + int{!options.operator_name.empty()} != 1)
+    return fail(ErrorCode::usage, "pass either an ID that `credentials list` prints, or --principal, or --operator");
+  const std::string holder = options.principal != anonymous ? std::to_string(options.principal) : options.operator_name;
   std::vector<Credential> revoked;
   const auto remove = [&](const std::string& text, const std::vector<Credential>& all) -> Result<std::string> {
     for (const Credential& each : all)
-      if (each.principal == options.principal || each.id == options.id || short_id(each) == options.id)
-        revoked.push_back(each);
+      if (holder_text(each) == holder || each.id == options.id || short_id(each) == options.id) revoked.push_back(each);
     if (revoked.empty())
       return fail(ErrorCode::usage, fmt::format("{} has no such credential; see `credentials list`", options.file));
     std::istringstream lines(text);
@@ -175,14 +222,13 @@ struct PrincipalQuery {
   bool json = false;
 };
 
-Result<void> print_principal_from(const std::string& admin, const PrincipalQuery& query) {
-  const AdminAddress address = LOCKSTEP_TRY(parse_admin_address(admin));
+Result<void> print_principal_from(const AdminAddress& address, const PrincipalQuery& query) {
   const std::string path =
       fmt::format("/principal?issuer={}&subject={}", url_encode(query.issuer, ""), url_encode(query.subject, ""));
   const std::string body = LOCKSTEP_TRY(admin_get(address, path, default_timeout_ms(5000)));
   const nlohmann::json page = parse_json(body);
   if (!page.contains("principal") || !page["principal"].is_number_unsigned())
-    return fail(ErrorCode::incomplete, admin + " is not the admin address of a lockstep node");
+    return fail(ErrorCode::incomplete, address.text() + " is not the admin address of a lockstep node");
   query.json ? print_json_line(page) : fmt::print("{}\n", page["principal"].get<Principal>());
   return {};
 }
@@ -190,7 +236,7 @@ Result<void> print_principal_from(const std::string& admin, const PrincipalQuery
 /// Asks the members in order, until one answers.
 Result<void> print_principal(const PrincipalQuery& query) {
   Result<void> printed = fail(ErrorCode::usage, "--admin needs an address");
-  for (const std::string& admin : LOCKSTEP_TRY(given_or_default_admins(query.admins))) {
+  for (const AdminAddress& admin : LOCKSTEP_TRY(given_or_default_admins(query.admins))) {
     printed = print_principal_from(admin, query);
     if (printed || printed.error().code == ErrorCode::usage) break;
   }
@@ -213,15 +259,22 @@ void add_principal_command(cli::Command group) {
 
 void add_credentials(cli::Command parent) {
   auto options = std::make_shared<CredentialsOptions>();
-  cli::Command group = parent.add("credentials", "Manage the tokens and certificates with which clients authenticate");
+  cli::Command group =
+      parent.add("credentials", "Manage the tokens and certificates with which clients and operators authenticate");
   const auto verb = [&](const char* name, const char* help, Result<void> (*action)(const CredentialsOptions&)) {
     cli::Command command = group.add(name, help, [options, action] { return conclude(action(*options)); });
-    command.text("FILE", &options->file, "The credentials file; running nodes reload it when it changes").required();
+    command
+        .text("FILE", &options->file,
+              "The credentials file or the operators file; running nodes reload it when it changes")
+        .required();
     command.json_flag(&options->json);
     return command;
   };
   cli::Command add = verb("add", "Generate a token and print it once, or add a client certificate", add_credential);
-  add.integer("--principal", &options->principal, "The number that handlers get from cx.principal()", 1).required();
+  add.integer("--principal", &options->principal, "The number that handlers get from cx.principal()", 1);
+  add.text("--operator", &options->operator_name,
+           "The name of an operator, in place of --principal, for [admin] operators");
+  add.text("--roles", &options->roles, "The operator's roles, separated by commas: watch, read, backup or change");
   add.text("--certificate", &options->certificate, "Add this PEM certificate instead of a token");
   add.text("--label", &options->label, "A note that `credentials list` shows");
   verb("list", "List the credentials", list_credentials);
@@ -229,6 +282,7 @@ void add_credentials(cli::Command parent) {
   cli::Command revoke = verb("revoke", "Remove credentials, which closes their connections", revoke_credentials);
   revoke.text("ID", &options->id, "The ID that `credentials list` prints");
   revoke.integer("--principal", &options->principal, "Revoke all credentials of this principal", 1);
+  revoke.text("--operator", &options->operator_name, "Revoke all tokens of this operator");
   add_block_commands(group);
 }
 

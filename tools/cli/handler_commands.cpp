@@ -109,15 +109,15 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
 
 /// If the skip needs a confirmation, sets `doubted` to the requests whose results it may change. With --confirm,
 /// `listed` keeps the first such list that any member has given.
-Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options,
+Result<void> skip_through_member(const AdminAddress& at, const InvocationId& id, const SkipOptions& options,
                                  std::optional<Result<DoubtedRequests>>& doubted, Result<DoubtedRequests>& listed) {
   const int timeout_ms = default_timeout_ms(5000);
-  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  const std::string admin = at.text();
   const std::string path =
       fmt::format("/cluster/skip?invocation={}{}", id.text(), options.is_confirmed ? "&confirm=yes" : "");
 
   // A member restarts as soon as the skip has committed, possibly before it has replied.
-  const auto list = [&] { return unfencer_for({admin}).requests_from(0, id.batch); };
+  const auto list = [&] { return unfencer_for({at}).requests_from(0, id.batch); };
   if (options.is_confirmed && !listed) listed = list();
 
   // The members may first have to elect a leader. Each request waits for more than a second.
@@ -156,7 +156,7 @@ ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
   std::vector<Error> errors;
   std::optional<Result<DoubtedRequests>> doubted;
   Result<DoubtedRequests> listed = fail(ErrorCode::incomplete, "no member was asked");
-  for (const std::string& admin : *members) {
+  for (const AdminAddress& admin : *members) {
     const auto done = skip_through_member(admin, id, options, doubted, listed);
     if (done) return ExitCode::success;
     errors.push_back(done.error());
@@ -192,13 +192,14 @@ struct ResolveOptions {
 };
 
 /// Tries each address once. Returns nothing if none leads, and then has their answers in `errors`.
-Result<std::optional<nlohmann::json>> offer_decision(const std::vector<std::string>& admins, const std::string& verb,
+Result<std::optional<nlohmann::json>> offer_decision(const std::vector<AdminAddress>& admins, const std::string& verb,
                                                      const std::string& query, int timeout_ms,
                                                      std::vector<std::string>& errors) {
   const std::string path = fmt::format("/cluster/{}?{}", verb, query);
   const std::string schema = fmt::format("lockstep.cluster.{}/1", verb);
-  for (const std::string& admin : admins) {
-    const auto body = admin_post(LOCKSTEP_TRY(parse_admin_address(admin)), path, timeout_ms);
+  for (const AdminAddress& at : admins) {
+    const std::string admin = at.text();
+    const auto body = admin_post(at, path, timeout_ms);
     if (!body && body.error().code == ErrorCode::usage) return std::unexpected(body.error());
     nlohmann::json page = parse_json(body.value_or(""));
     if (!page.is_object() || page["schema"] != schema || !page["message"].is_string()) {
@@ -218,7 +219,7 @@ Result<std::optional<nlohmann::json>> offer_decision(const std::vector<std::stri
 
 /// Looks for the leader until the timeout, because only the leader can journal the decision. Returns the reply, whose
 /// outcome is "done" or "waiting", with its sender in "admin".
-Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, const std::string& verb,
+Result<nlohmann::json> post_decision(const std::vector<AdminAddress>& admins, const std::string& verb,
                                      const std::string& query) {
   const int timeout_ms = default_timeout_ms(5000);
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms);
@@ -242,7 +243,7 @@ Result<void> resolve_command(const ResolveOptions& options) {
                                  : options.abandon ? "abandon"
                                  : options.fail    ? "fail"
                                                    : "discard";
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
   LOCKSTEP_TRY(post_decision(members, "resolve",
                              fmt::format("call={}&resolution={}", url_encode(options.call, "-_."), resolution)));
   if (options.json)
@@ -253,7 +254,7 @@ Result<void> resolve_command(const ResolveOptions& options) {
 }
 
 Result<void> unban_command(const SkipOptions& options) {
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
   LOCKSTEP_TRY(post_decision(members, "unban", "invocation=" + url_encode(options.invocation, ".")));
   if (options.json)
     print_json_line({{"schema", "lockstep.unban/1"}, {"invocation", options.invocation}});
@@ -269,7 +270,7 @@ struct DismissOptions {
 };
 
 Result<void> dismiss_command(const DismissOptions& options) {
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
   const std::string query = "invocation=" + url_encode(options.invocation, ".");
   nlohmann::json page = LOCKSTEP_TRY(post_decision(members, "dismiss", query));
   if (!page["remaining"].is_number_unsigned())
@@ -298,19 +299,19 @@ struct CompactOptions {
 Result<void> compact_command(const CompactOptions& options) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   const std::string query = "actor=" + url_encode(options.actor, "-_.");
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
   nlohmann::json page = LOCKSTEP_TRY(post_decision(members, "compact", query));
-  const std::vector<std::string> leader{page["admin"].get<std::string>()};
+  const AdminAddress& leader = *std::ranges::find(members, page["admin"].get<std::string>(), &AdminAddress::text);
   while (page["outcome"] == "waiting" && page["attempt"].is_string() && std::chrono::steady_clock::now() < deadline) {
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     const std::string attempt = url_encode(page["attempt"].get<std::string>(), "");
-    page = LOCKSTEP_TRY(post_decision(leader, "compact", fmt::format("{}&attempt={}", query, attempt)));
+    page = LOCKSTEP_TRY(post_decision({leader}, "compact", fmt::format("{}&attempt={}", query, attempt)));
   }
   if (!page["bytes_before"].is_number_unsigned() || !page["bytes_after"].is_number_unsigned())
     return fail(ErrorCode::incomplete,
                 fmt::format("cannot confirm that {} is compacted: {} has not executed the request; check `lockstep "
                             "cluster status`, and run the command again",
-                            options.actor, leader.front()));
+                            options.actor, leader.text()));
   const auto before = page["bytes_before"].get<std::uint64_t>();
   const auto after = page["bytes_after"].get<std::uint64_t>();
   if (options.json)

@@ -22,6 +22,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/hash_command.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"
 
@@ -35,6 +36,12 @@ struct HashCompareOptions {
   std::uint32_t last = 0;  ///< If not 0, the number of checkpoints to list.
   int timeout_ms = default_timeout_ms(2000);
   bool json = false;
+  std::map<std::string, AdminAddress> nodes;  ///< The sources that are running nodes, by name.
+
+  [[nodiscard]] std::optional<AdminAddress> address_of(const std::string& source) const {
+    const auto found = nodes.find(source);
+    return found == nodes.end() ? std::nullopt : std::optional(found->second);
+  }
 };
 
 /// Returns the cluster ID of a journal, and the digests of its program and current settings. If the journal's settings
@@ -112,11 +119,12 @@ HashSource load_from_node(const std::string& name, const AdminAddress& admin, in
   return source;
 }
 
-Result<ActorHashes> load_actor_hashes(const std::string& source, const BatchRange& range, int timeout_ms) {
-  const auto admin = parse_admin_address(source);
+Result<ActorHashes> load_actor_hashes(const std::string& source, const BatchRange& range,
+                                      const HashCompareOptions& options) {
+  const auto admin = options.address_of(source);
   if (!admin) return read_actor_hashes(source, range);
   return decode_actor_hashes(LOCKSTEP_TRY(
-      admin_get(*admin, fmt::format("/hash/actors?after={}&last={}", range.after, range.last), timeout_ms)));
+      admin_get(*admin, fmt::format("/hash/actors?after={}&last={}", range.after, range.last), options.timeout_ms)));
 }
 
 /// The actors in which two sources differ at the first differing checkpoint.
@@ -126,9 +134,9 @@ struct ActorComparison {
 };
 
 ActorComparison compare_actors(const std::string& one, const std::string& other, const BatchRange& range,
-                               int timeout_ms) {
-  const auto left = load_actor_hashes(one, range, timeout_ms);
-  const auto right = load_actor_hashes(other, range, timeout_ms);
+                               const HashCompareOptions& options) {
+  const auto left = load_actor_hashes(one, range, options);
+  const auto right = load_actor_hashes(other, range, options);
   if (left && right) return {{one, other}, differing_actors(*left, *right)};
   if (auto actors = differing_actors_in_snapshots(one, other, range.last)) return {{one, other}, std::move(actors)};
   return {{one, other}, std::unexpected(left ? right.error() : left.error())};
@@ -136,7 +144,7 @@ ActorComparison compare_actors(const std::string& one, const std::string& other,
 
 /// Groups the sources by their state hash, and compares the first source with one source from every other group.
 std::vector<ActorComparison> compare_actors(const std::vector<HashSource>& sources, const HashVerdict& verdict,
-                                            int timeout_ms) {
+                                            const HashCompareOptions& options) {
   const BatchRange range{verdict.last_equal_batch, verdict.first_different_batch};
   std::vector<ActorComparison> comparisons;
   std::vector<Checkpoint> seen;
@@ -147,7 +155,7 @@ std::vector<ActorComparison> compare_actors(const std::vector<HashSource>& sourc
     if (seen.empty()) {
       first = source.name;
     } else {
-      comparisons.push_back(compare_actors(first, source.name, range, timeout_ms));
+      comparisons.push_back(compare_actors(first, source.name, range, options));
     }
     seen.push_back(*at);
   }
@@ -373,24 +381,28 @@ Result<ExitCode> list_checkpoints(std::vector<HashSource> sources, const HashCom
 
 Result<ExitCode> hash_compare_command(HashCompareOptions options) {
   const std::size_t needed_sources = options.last == 0 ? 2 : 1;
-  if (options.sources.empty() && options.admins.size() < needed_sources)
-    options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
-
   std::vector<std::string> names = options.sources;
-  for (const std::string& admin : options.admins) {
-    LOCKSTEP_TRY(parse_admin_address(admin));
-    names.push_back(admin);
+  if (options.sources.empty() && options.admins.size() < needed_sources) {
+    const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
+    names = address_texts(members);
+    for (const AdminAddress& at : members) options.nodes.emplace(at.text(), at);
+  } else {
+    names.append_range(options.admins);
+    for (const std::string& name : names)
+      if (const auto at = parse_named_address(name)) options.nodes.emplace(name, *at);
   }
+
   if (names.size() < needed_sources)
     return fail(ErrorCode::usage,
                 "specify at least two sources with --data or --admin, or one source and --last N to list its hashes");
   LOCKSTEP_TRY(require_distinct_sources(names));
   std::vector<HashSource> sources;
   sources.reserve(names.size());
-  for (const std::string& name : names) sources.push_back(load_hash_source(name, options.timeout_ms));
+  for (const std::string& name : names)
+    sources.push_back(load_hash_source(name, options.address_of(name), options.timeout_ms));
   if (options.last != 0) return list_checkpoints(std::move(sources), options);
   const HashVerdict verdict = compare_hashes(sources, options.at_batch);
-  const auto comparisons = compare_actors(sources, verdict, options.timeout_ms);
+  const auto comparisons = compare_actors(sources, verdict, options);
   if (options.json) {
     print_json(sources, verdict, comparisons);
   } else {
@@ -424,10 +436,10 @@ Result<void> require_distinct_sources(const std::vector<std::string>& sources) {
   return {};
 }
 
-HashSource load_hash_source(const std::string& name, int timeout_ms) {
-  const auto admin = parse_admin_address(name);
-  if (!admin && looks_like_address(name)) {
-    HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = admin.error(), .lost = {}, .origin = {}};
+HashSource load_hash_source(const std::string& name, const std::optional<AdminAddress>& admin, int timeout_ms) {
+  if (const auto parsed = parse_admin_address(name); !parsed && looks_like_address(name)) {
+    HashSource source{
+        .name = name, .checkpoints = {}, .closing = {}, .error = parsed.error(), .lost = {}, .origin = {}};
     return source;
   }
   HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);

@@ -108,6 +108,7 @@ constexpr std::string_view help_examples[] = {
     "backup s3:bucket/bank --keep-days 30",
     "restore s3:bucket/bank --data /var/lib/bank/data",
     "credentials add credentials --principal 1",
+    "credentials add operators --operator alice --roles watch,read",
     "credentials list credentials",
     "credentials principal --subject alice",
     "credentials revoke credentials --principal 1",

@@ -98,8 +98,11 @@ class MemberSearch {
     std::set<std::string> seen;
     for (const AdminAddress& at : named_) seen.insert(at.endpoint.text());
     for (const std::string& text : listed) {
-      const auto at = safe_address(text, informant, discovery_);
-      if (at && seen.insert(at->endpoint.text()).second) candidates_.push_back(*at);
+      auto at = safe_address(text, informant, discovery_);
+      if (!at || !seen.insert(at->endpoint.text()).second) continue;
+
+      at->public_key = view_.public_key;
+      candidates_.push_back(*at);
     }
   }
 
@@ -129,7 +132,10 @@ class MemberSearch {
 std::optional<NodeStatus> read_status_briefly(const AdminAddress& at) {
   // The command itself waits longer for a named member.
   const int timeout_ms = std::min(default_timeout_ms(2000), 5000);
-  const auto status = decode_status(admin_get(at, "/status", timeout_ms).value_or(""));
+  const Result<std::string> page = admin_get(at, "/status", timeout_ms);
+  if (!page && page.error().code == ErrorCode::unsupported) fmt::print(stderr, "warning: {}\n", page.error().message);
+
+  const auto status = decode_status(page.value_or(""));
   return status ? std::optional(*status) : std::nullopt;
 }
 
@@ -163,50 +169,56 @@ Result<std::vector<std::string>> admins_of_dev() {
   return clusters.begin()->second;
 }
 
+Result<std::vector<std::string>> given_or_default_texts(const std::vector<std::string>& given) {
+  if (!given.empty()) return given;
+  if (const char* const text = std::getenv("LOCKSTEP_ADMIN")) return admins_in_variable(text);
+  return admins_of_dev();
+}
+
 }  // namespace
 
 std::vector<AdminAddress> discover_members(const std::vector<AdminAddress>& named, const Discovery& discovery) {
   return MemberSearch(named, discovery).run();
 }
 
-Result<std::vector<std::string>> given_or_default_admins(const std::vector<std::string>& given) {
-  if (!given.empty()) return given;
-  if (const char* const text = std::getenv("LOCKSTEP_ADMIN")) return admins_in_variable(text);
-  return admins_of_dev();
-}
-
-Result<std::vector<std::string>> find_members(const std::vector<std::string>& given, SilentMembers silent) {
+Result<std::vector<AdminAddress>> given_or_default_admins(const std::vector<std::string>& given) {
   std::vector<AdminAddress> named;
-  for (const std::string& text : LOCKSTEP_TRY(given_or_default_admins(given))) {
-    const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(text));
+  for (const std::string& text : LOCKSTEP_TRY(given_or_default_texts(given))) {
+    const AdminAddress at = LOCKSTEP_TRY(parse_named_address(text));
     named.push_back(at);
   }
-
-  std::vector<std::string> members;
-  for (const AdminAddress& at : discover_members(named, {read_status_briefly, !admin_authority_file().empty(), silent}))
-    members.push_back(at.text());
-  return members;
+  return named;
 }
 
-Result<std::string> find_leader_admin(const std::vector<std::string>& given) {
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(given));
-  const auto leads = [](const std::string& admin) {
-    const auto status = read_status_briefly(parse_admin_address(admin).value());
+Result<std::vector<AdminAddress>> find_members(const std::vector<std::string>& given, SilentMembers silent) {
+  const std::vector<AdminAddress> named = LOCKSTEP_TRY(given_or_default_admins(given));
+  return discover_members(named, {read_status_briefly, !admin_authority_file().empty(), silent});
+}
+
+Result<AdminAddress> find_leader_admin(const std::vector<std::string>& given) {
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(given));
+  const auto leads = [](const AdminAddress& at) {
+    const auto status = read_status_briefly(at);
     return status && status->cluster.accepts_requests;
   };
   const auto leader = members.size() == 1 ? members.end() : std::ranges::find_if(members, leads);
   return leader == members.end() ? members.front() : *leader;
 }
 
-Unfencer unfencer_for(std::vector<std::string> members) {
+std::vector<std::string> address_texts(const std::vector<AdminAddress>& addresses) {
+  std::vector<std::string> texts;
+  for (const AdminAddress& at : addresses) texts.push_back(at.text());
+  return texts;
+}
+
+Unfencer unfencer_for(std::vector<AdminAddress> members) {
   const std::size_t count = members.size();
   return {
       count,
       [members = std::move(members)](std::size_t address, const UnfenceParameters& parameters) -> Result<std::string> {
-        const auto at = LOCKSTEP_TRY(parse_admin_address(members[address]));
         const std::string query =
             join(parameters, "&", [](const auto& each) { return each.first + "=" + each.second; });
-        return admin_post(at, "/cluster/unfence?" + query, default_timeout_ms(5000));
+        return admin_post(members[address], "/cluster/unfence?" + query, default_timeout_ms(5000));
       }};
 }
 

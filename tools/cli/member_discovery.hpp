@@ -5,7 +5,8 @@
 ///
 /// A member's list of addresses is only a hint, and must not make a command send its token to anyone else. A listed
 /// address therefore never has weaker security than the address that the user named. It is used only if the node there
-/// is the expected member of the same cluster.
+/// is the expected member of the same cluster. It carries the public key of the named member, with which the admin
+/// client checks it before each use of the operator's token.
 
 #include <functional>
 #include <optional>
@@ -37,17 +38,20 @@ struct Discovery {
 
 /// Returns `given`, which is the value of --admin. If that is empty, returns the addresses in LOCKSTEP_ADMIN, or else
 /// those of the running `dev` cluster. Fails with ErrorCode::usage if there are none.
-[[nodiscard]] Result<std::vector<std::string>> given_or_default_admins(const std::vector<std::string>& given);
+[[nodiscard]] Result<std::vector<AdminAddress>> given_or_default_admins(const std::vector<std::string>& given);
 
 /// Runs discover_members() on the result of given_or_default_admins().
-[[nodiscard]] Result<std::vector<std::string>> find_members(const std::vector<std::string>& given,
-                                                            SilentMembers silent = SilentMembers::omit);
+[[nodiscard]] Result<std::vector<AdminAddress>> find_members(const std::vector<std::string>& given,
+                                                             SilentMembers silent = SilentMembers::omit);
 
 /// Returns the address of the member that accepts requests. If there is none, returns that of the first member.
-[[nodiscard]] Result<std::string> find_leader_admin(const std::vector<std::string>& given);
+[[nodiscard]] Result<AdminAddress> find_leader_admin(const std::vector<std::string>& given);
+
+/// Returns the addresses as text for people.
+[[nodiscard]] std::vector<std::string> address_texts(const std::vector<AdminAddress>& addresses);
 
 class Unfencer;
 /// Returns the means to plan and take recovery steps on the members at these admin addresses.
-[[nodiscard]] Unfencer unfencer_for(std::vector<std::string> members);
+[[nodiscard]] Unfencer unfencer_for(std::vector<AdminAddress> members);
 
 }  // namespace lockstep

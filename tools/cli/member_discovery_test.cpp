@@ -71,6 +71,22 @@ TEST_CASE("the configured names are preferred to the announced addresses") {
   CHECK(network.discover({"https://10.0.0.1:9001"}) == "https://10.0.0.1:9001 https://db2:9001 https://10.0.0.1:9003");
 }
 
+TEST_CASE("a discovered address has the public key of the named member, whatever its own node claims") {
+  Network network("127.0.0.1");
+  for (auto& [address, status] : network.nodes) status.cluster.public_key = "key of " + address;
+  AdminAddress named(io::Endpoint{"127.0.0.1", 9001});
+  named.is_named = true;
+
+  const auto read_status = [&](const AdminAddress& at) { return std::optional(network.nodes.at(at.text())); };
+  const std::vector<AdminAddress> found = discover_members({named}, {read_status});
+  REQUIRE(found.size() == 3);
+  CHECK(found[0].is_named);
+  for (const AdminAddress& at : {found[1], found[2]}) {
+    CHECK_FALSE(at.is_named);
+    CHECK(at.public_key == "key of 127.0.0.1:9001");
+  }
+}
+
 TEST_CASE("a node of another cluster is not a member") {
   Network network("127.0.0.1");
   network.nodes["127.0.0.1:9002"].cluster.name = "shop";

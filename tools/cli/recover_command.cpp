@@ -67,7 +67,7 @@ void add_omitted_results(const Unfencer& members, const std::vector<std::string>
 }
 
 Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options.admins));
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options.admins));
   const ClusterReport cluster = query_cluster(members, options.timeout_ms);
   const auto is_denied = [](const ClusterRow& row) { return row.error && row.error->code == ErrorCode::usage; };
   if (const auto denied = std::ranges::find_if(cluster.rows, is_denied); denied != cluster.rows.end())
@@ -80,9 +80,9 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
     for (const Symptom& symptom : row.conditions) found.has_alert |= !row_of(symptom.condition).alert.empty();
 
   // The plan would wait for each member that does not answer.
-  std::vector<std::string> answering;
+  std::vector<AdminAddress> answering;
   for (const ClusterRow& row : cluster.rows)
-    if (!row.error) answering.push_back(row.admin);
+    if (row.queried) answering.push_back(*row.queried);
   const auto has_break = [](const ClusterRow& row) { return row.status.last_break.has_value(); };
   if (std::ranges::count(found.faults, "fenced", &Fault::kind) != 0 && std::ranges::any_of(cluster.rows, has_break))
     add_omitted_results(unfencer_for(answering), options.admins, found);

@@ -716,7 +716,7 @@ void print_bisection(const Application& application, const Bisection& found, con
 
 Result<ExitCode> bisect_command(const Application* application, const BisectOptions& options) {
   std::optional<RemoteBundle> remote;
-  if (const auto admin = parse_admin_address(options.paths[1])) remote = LOCKSTEP_TRY(fetch_bundle(*admin));
+  if (const auto admin = parse_named_address(options.paths[1])) remote = LOCKSTEP_TRY(fetch_bundle(*admin));
 
   BisectedHistories histories;
   std::vector<DataDirectory> directories;

@@ -140,7 +140,10 @@ Result<void> check_shadow_options(const ShadowOptions& options) {
 
 Result<ExitCode> run_shadow(ShadowOptions options) {
   LOCKSTEP_TRY(check_shadow_options(options));
-  if (options.backup.empty()) options.admins = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
+  std::vector<AdminAddress> members;
+  if (options.backup.empty()) members = LOCKSTEP_TRY(find_members(options.admins, SilentMembers::keep));
+  options.admins = address_texts(members);
+
   const StopSignals signals;  // The replays inherit the mask, so that Ctrl-C does not end them before the comparison.
   const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-shadow"));
   const std::string data = scratch.path() + "/data";
@@ -149,7 +152,7 @@ Result<ExitCode> run_shadow(ShadowOptions options) {
   SystemClock clock;
   const int timeout_ms = default_timeout_ms(5000);
   const auto get = [&](std::size_t member, const std::string& path) {
-    return admin_get(*parse_admin_address(options.admins[member]), path, timeout_ms);
+    return admin_get(members[member], path, timeout_ms);
   };
   const auto store = options.admins.empty() ? BackupStore::at(options.backup) : nullptr;
   const auto feed = store != nullptr ? HistoryFeed::of_backup(*store, scratch.path() + "/objects")

@@ -52,8 +52,7 @@ void print_snapshot(std::uint64_t batch, const std::string& file, bool json) {
 }
 
 /// Requests a snapshot and polls until it completes or the timeout expires.
-Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
-  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
+Result<nlohmann::json> take(const AdminAddress& at, const SnapshotTakeOptions& options) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   const std::string path = options.saves_objects ? "/snapshot/saved" : "/snapshot";
   auto page = parse_page(admin_post(at, path, options.timeout_ms), options.admin);
@@ -78,7 +77,7 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
 /// Has a node whose data directory is gone save its state elsewhere, and polls until it has.
 Result<void> save_elsewhere(const SnapshotTakeOptions& options) {
   if (options.admin.empty()) return fail(ErrorCode::usage, "--to needs the admin address of one node in --admin");
-  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
+  const auto at = LOCKSTEP_TRY(parse_named_address(options.admin));
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   const std::string path = "/cluster/save?to=" + url_encode(options.to, "-_./");
 
@@ -100,13 +99,11 @@ Result<void> save_elsewhere(const SnapshotTakeOptions& options) {
 /// Requests a snapshot and waits for it.
 ExitCode snapshot_take_command(SnapshotTakeOptions options) {
   if (!options.to.empty()) return conclude(save_elsewhere(options));
-  if (options.admin.empty()) {
-    const auto leader = find_leader_admin({});
-    if (!leader) return report(leader.error());
-    options.admin = *leader;
-  }
+  const Result<AdminAddress> at = options.admin.empty() ? find_leader_admin({}) : parse_named_address(options.admin);
+  if (!at) return report(at.error());
+  options.admin = at->text();
 
-  const auto page = take(options);
+  const auto page = take(*at, options);
   if (!page) return report(page.error());
   const auto batch = page->value("batch", std::uint64_t{0});
   print_snapshot(batch, page->value("data", "") + "/" + snapshot_name(batch), options.json);

@@ -66,8 +66,8 @@ struct UiCommand {
     if (!directories.empty() && !admin.empty())
       return fail(ErrorCode::usage, "specify either a data directory, or --admin with the address of a running node");
     if (!directories.empty()) return serve_directories();
-    if (admin.empty()) admin = LOCKSTEP_TRY(given_or_default_admins({})).front();
-    const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
+    const auto given = admin.empty() ? std::vector<std::string>() : std::vector{admin};
+    const AdminAddress at = LOCKSTEP_TRY(given_or_default_admins(given)).front();
     return print_url(LOCKSTEP_TRY(find_console_url(at, default_timeout_ms(2000))));
   }
 };

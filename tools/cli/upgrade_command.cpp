@@ -204,8 +204,8 @@ ExitCode OnlineUpgrade::run() {
 Result<void> OnlineUpgrade::upgrade() {
   if (options_.release == 0)
     return fail(ErrorCode::usage, "to upgrade running nodes, use: upgrade RELEASE --admin HOST:PORT");
-  const std::vector<std::string> members = LOCKSTEP_TRY(find_members(options_.admins));
-  for (const std::string& admin : members) nodes_.push_back({LOCKSTEP_TRY(parse_admin_address(admin))});
+  const std::vector<AdminAddress> members = LOCKSTEP_TRY(find_members(options_.admins));
+  for (const AdminAddress& admin : members) nodes_.push_back({admin});
   LOCKSTEP_TRY(find_leader());
   LOCKSTEP_TRY(start());
   if (from_ == to_) {

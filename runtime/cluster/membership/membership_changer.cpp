@@ -186,7 +186,7 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
     return;
   }
   if (request_.kind == Kind::remove && request_.node == self_) return try_transfer(engine, log, 0);
-  const auto made = log.change_members(*members);
+  const auto made = log.change_members(*members, request_.ordered_by);
   if (made && *made) {
     index_ = **made;
     stage_ = Stage::committing;

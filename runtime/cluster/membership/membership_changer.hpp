@@ -23,6 +23,7 @@
 
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
+#include "journal/format/operator_name.hpp"
 #include "runtime/cluster/context.hpp"
 
 namespace lockstep::cluster {
@@ -56,6 +57,7 @@ struct MembershipRequest {
   consensus::NodeId node = 0;  ///< The node to act on. In a transfer, 0 selects the most up-to-date voter.
   std::string address = {};    ///< Peer address of the node to add.
   bool below_three = false;    ///< Allows a removal that leaves only two voters.
+  OperatorName ordered_by = {};
 };
 
 struct MembershipReply {
@@ -75,8 +77,8 @@ class MembershipLog {
  public:
   virtual ~MembershipLog() = default;
   /// Appends a membership entry and returns its index, or nullopt if the caller must retry later.
-  [[nodiscard]] virtual Result<std::optional<consensus::Index>> change_members(
-      const consensus::Membership& members) = 0;
+  [[nodiscard]] virtual Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members,
+                                                                               const OperatorName& ordered_by) = 0;
   [[nodiscard]] virtual Result<void> transfer_leadership_to(consensus::NodeId node) = 0;
   [[nodiscard]] virtual Result<void> start_catch_up(consensus::NodeId learner) = 0;
 };

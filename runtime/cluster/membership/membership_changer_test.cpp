@@ -64,7 +64,7 @@ class StubEngine final : public Engine {
 
 /// A fake MembershipLog that records the calls made by MembershipChanger and can make them fail.
 struct Log final : MembershipLog {
-  Result<std::optional<Index>> change_members(const Membership& members) override {
+  Result<std::optional<Index>> change_members(const Membership& members, const OperatorName&) override {
     ++tries;
     if (rejection) return std::unexpected(*rejection);
     if (is_full) return std::nullopt;

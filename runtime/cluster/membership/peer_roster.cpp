@@ -61,7 +61,8 @@ void PeerRoster::record_addresses(MembershipLog& membership_log) {
   const consensus::Membership before = context_.engine.membership();
   const consensus::Membership after = with_advertised_addresses(before, context_.peers);
   if (after == before) return;
-  if (const auto index = membership_log.change_members(after); !index || !*index) return;  // The next check retries.
+  const auto index = membership_log.change_members(after, /*ordered_by=*/{});
+  if (!index || !*index) return;  // The next check retries.
   for (std::size_t i = 0; i < after.size(); ++i)
     if (after[i] != before[i])
       log(LogLevel::info, "cluster", "node {} moved from {} to {}", after[i].id, before[i].address, after[i].address);

@@ -90,13 +90,14 @@ void Epochs::append_proposed_break() {
   if (proposer == 0 || !context_.may_append()) return;
 
   const consensus::Status& status = context_.engine.status();
-  const HistoryBreak proposed = proposer == context_.self ? own_.proposed : peers_[proposer].report.proposed;
+  const EpochReport report = proposer == context_.self ? own_ : peers_[proposer].report;
+  const HistoryBreak& proposed = report.proposed;
   if (std::min(status.commit_index, context_.pool.durable().read()) < status.last_index) return;
 
   const Result<bool> outdated = is_outdated(proposed);
   if (!outdated) return context_.state.fail_with(outdated.error());
   if (*outdated) return answer(proposer, ProposalOutcome::outdated);
-  if (appended_.term != status.term || appended_.record != proposed) return append(proposed);
+  if (appended_.term != status.term || appended_.record != proposed) return append(proposed, report.proposed_by);
 
   LOCKSTEP_ASSERT(appended_.batch <= status.commit_index, "a member must act only on a committed break");
   enter(proposed);
@@ -139,17 +140,17 @@ void Epochs::append_own_break() {
 
   const HistoryBreak& confirmed = context_.writer.hard_state().confirmed_break;
   awaits_break_ = context_.snapshots->last_break().last_batch < confirmed.last_batch;
-  if (awaits_break_ && has_executed_log && appended_.term != status.term) append(confirmed);
+  if (awaits_break_ && has_executed_log && appended_.term != status.term) append(confirmed, /*ordered_by=*/{});
 }
 
-void Epochs::append(const HistoryBreak& record) {
+void Epochs::append(const HistoryBreak& record, const OperatorName& ordered_by) {
   if (!context_.may_append()) return;
 
   // The range may end with batches that never committed. The record must follow it.
   Sequencer& sequencer = context_.sequencer;
   while (sequencer.end().index < record.last_batch)
     if (!sequencer.seal_control(RecordKind::checkpoint, {})) return;
-  if (!sequencer.seal_control(RecordKind::history_break, object_bytes(record))) return;
+  if (!sequencer.seal_control(RecordKind::history_break, object_bytes(record), ordered_by)) return;
 
   appended_ = {context_.engine.status().term, sequencer.end().index, record};
   log(LogLevel::warning, "cluster", "recording a break in the history: {}", record.text());
@@ -162,7 +163,8 @@ Fence::Next Epochs::next_step(const Fence& fence, Rejoin rejoin) {
   const bool proposes = fence.next == Fence::Next::propose;
   announce({.committed = own_.committed,
             .proposed = proposes ? fence.confirmed_break : HistoryBreak(),
-            .is_rejoining = !proposes && rejoin == Rejoin::fetches});
+            .is_rejoining = !proposes && rejoin == Rejoin::fetches,
+            .proposed_by = proposes ? fence.ordered_by : OperatorName()});
 
   if (proposes) {
     if (has_serving_leader() || outcome_ == ProposalOutcome::outdated) return Fence::Next::wait;

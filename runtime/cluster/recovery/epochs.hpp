@@ -87,7 +87,7 @@ class Epochs {
   void answer(consensus::NodeId proposer, ProposalOutcome outcome);
   void append_own_break();
   void append_proposed_break();
-  void append(const HistoryBreak& record);
+  void append(const HistoryBreak& record, const OperatorName& ordered_by);
   [[nodiscard]] bool has_serving_leader() const;
   [[nodiscard]] bool is_other_rejoining();
 

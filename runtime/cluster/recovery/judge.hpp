@@ -50,8 +50,8 @@ struct CrashReport {
 
   friend bool operator==(const CrashReport&, const CrashReport&) = default;
 };
-static_assert(sizeof(CrashReport) == 272 && offsetof(CrashReport, absences) == 32);
-static_assert(offsetof(CrashReport, proposal) == 56 && offsetof(CrashReport, is_waiting) == 256);
+static_assert(sizeof(CrashReport) == 288 && offsetof(CrashReport, absences) == 32);
+static_assert(offsetof(CrashReport, proposal) == 56 && offsetof(CrashReport, is_waiting) == 272);
 
 /// What one member knows about the crashes of its cluster.
 struct ClusterEvidence {

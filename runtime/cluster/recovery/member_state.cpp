@@ -39,7 +39,8 @@ std::vector<std::byte> encode(const MemberState& state) {
                             .next = fence.next,
                             .has_objects = fence.has_objects,
                             .is_in_rebuild = fence.is_in_rebuild,
-                            .compared_batch = fence.compared_batch};
+                            .compared_batch = fence.compared_batch,
+                            .ordered_by = fence.ordered_by};
 
   const std::string_view details = std::string_view(state.details).substr(0, MemberRecord::max_details_bytes);
   std::vector<std::byte> file(sizeof record + details.size());
@@ -74,7 +75,8 @@ Result<MemberState> decode(std::span<const std::byte> file, const std::string& p
                  .confirmed_break = record.confirmed_break,
                  .has_objects = record.has_objects != 0,
                  .is_in_rebuild = record.is_in_rebuild != 0,
-                 .compared_batch = record.compared_batch};
+                 .compared_batch = record.compared_batch,
+                 .ordered_by = record.ordered_by};
   if (record.expected != Checkpoint()) state.fence->expected = record.expected;
   return state;
 }

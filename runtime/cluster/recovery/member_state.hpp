@@ -28,6 +28,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
+#include "journal/format/operator_name.hpp"
 #include "runtime/core/checkpoint.hpp"
 
 namespace lockstep::cluster {
@@ -61,6 +62,7 @@ struct Fence {
   bool has_objects = false;           ///< The member has kept its hosted objects.
   bool is_in_rebuild = false;         ///< The rebuild of a hosted object has differed, perhaps during a replay.
   std::uint64_t compared_batch = 0;   ///< A majority had this member's effects at this batch, whatever their states.
+  OperatorName ordered_by = {};       ///< The operator who has confirmed the break.
 
   [[nodiscard]] bool has_lost_state() const { return cause == Cause::replay || cause == Cause::rebuild; }
   /// Returns a text such as "diverged from the majority at batch 64". Its subject is the member.
@@ -103,8 +105,9 @@ struct MemberRecord {
   std::uint8_t is_in_rebuild = 0;
   std::uint8_t zero[3] = {};
   std::uint64_t compared_batch = 0;
+  OperatorName ordered_by = {};
 };
-static_assert(sizeof(MemberRecord) == 168 && offsetof(MemberRecord, confirmed_break) == 56);
+static_assert(sizeof(MemberRecord) == 184 && offsetof(MemberRecord, confirmed_break) == 56);
 static_assert(offsetof(MemberRecord, expected) == 80 && offsetof(MemberRecord, is_removed) == 152);
 
 [[nodiscard]] bool is_valid_transition(const MemberState& from, const MemberState& to);

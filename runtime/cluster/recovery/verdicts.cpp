@@ -177,7 +177,7 @@ CrashReport Verdicts::own_report() const {
     const bool has_committed = committed >= wait_.ordered_end && end != nullptr && end->term == wait_.ordered_term;
     report.confirmed_batch = has_committed ? wait_.ordered_end : 0;
   } else if (crash && request_ && request_->id == crash->invocation.id) {
-    report.proposal = options_.choice.by_operator();
+    report.proposal = options_.choice.by_operator(request_->ordered_by);
     report.confirmed_batch = request_->is_ordered ? UINT64_MAX : 0;
   } else if (crash && options_.choice.obstacle.empty()) {
     report.proposal = options_.choice.skip;
@@ -400,8 +400,8 @@ void Verdicts::update_hard_state() {
 
 // The operator's requests.
 
-std::future<SkipAnswer> Verdicts::request(const InvocationId& id, bool is_confirmed) {
-  Request request{id, is_confirmed};
+std::future<SkipAnswer> Verdicts::request(const InvocationId& id, bool is_confirmed, const OperatorName& ordered_by) {
+  Request request{id, is_confirmed, ordered_by};
   auto outcome = request.outcome.get_future();
 
   const std::lock_guard guard(mutex_);
@@ -461,7 +461,7 @@ std::optional<Result<Skip>> Verdicts::try_request(Request& request) {
     const std::uint64_t first_unseen = file_->first_unseen(0);
     if (first_unseen > id.batch && !request.is_confirmed) return explain_refusal(known);
 
-    Skip skip = options_.choice.by_operator().within(first_unseen, known.last_batch);
+    Skip skip = options_.choice.by_operator(request.ordered_by).within(first_unseen, known.last_batch);
     if (!skip.has_only_id()) skip.time_ns = context_.clock.wall_ns();
     if (first_unseen > id.batch) skip.history_break = break_of(skip);
     adopt(skip);

@@ -70,7 +70,8 @@ class Verdicts {
 
   /// Asks to skip the invocation in which this node has crashed. The result is ready once the skip has committed, or
   /// after at most 1.7 s. judge.hpp has the conditions, with and without `is_confirmed`.
-  [[nodiscard]] std::future<SkipAnswer> request(const InvocationId& id, bool is_confirmed);
+  [[nodiscard]] std::future<SkipAnswer> request(const InvocationId& id, bool is_confirmed,
+                                                const OperatorName& ordered_by);
 
   /// Takes the four steps as far as they can go. Call periodically.
   void poll();
@@ -101,6 +102,7 @@ class Verdicts {
   struct Request {
     InvocationId id;
     bool is_confirmed = false;
+    OperatorName ordered_by = {};
     std::promise<SkipAnswer> outcome = {};
     std::uint64_t began_ms = 0;
     bool is_ordered = false;  ///< The report now has the confirmation.

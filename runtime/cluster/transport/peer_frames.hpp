@@ -65,6 +65,7 @@
 #include "journal/format/batch.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/format/operator_name.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/cluster/recovery/judge.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
@@ -277,10 +278,11 @@ struct EpochReport {
   HistoryBreak proposed = {};   ///< The break after which an operator wants the sender's state to continue, or zeros.
   std::uint32_t is_rejoining = 0;  ///< 1 if the sender is fenced, and fetches the state without an operator.
   ProposalOutcome outcome = ProposalOutcome::open;  ///< Of the receiver's proposal. A leader sends it once.
+  OperatorName proposed_by = {};
 
   friend bool operator==(const EpochReport&, const EpochReport&) = default;
 };
-static_assert(sizeof(EpochReport) == 56 && std::has_unique_object_representations_v<EpochReport>);
+static_assert(sizeof(EpochReport) == 72 && std::has_unique_object_representations_v<EpochReport>);
 static_assert(offsetof(CheckpointBody, root) == 24 && offsetof(CheckpointBody, chain) == 56);
 
 struct TermBody {

@@ -188,7 +188,8 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 0, 7, 812, 2, 5000}}),
               frames);
   write_frame(PeerFrameKind::hash_secret, object_bytes(test_hash_secret), frames);
-  write_frame(PeerFrameKind::epoch, object_bytes(EpochReport{{58, 170, 66}, {70, 200, 75}, 1}), frames);
+  const EpochReport epoch{{58, 170, 66}, {70, 200, 75}, 1, ProposalOutcome::open, *OperatorName::parse("alice")};
+  write_frame(PeerFrameKind::epoch, object_bytes(epoch), frames);
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }

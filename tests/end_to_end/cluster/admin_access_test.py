@@ -14,9 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from backups import BackupRun
 from node import run
 from programs import poison as program
-from support import fails, for_loopback, reload, serve, write_certificate
+from support import fails, for_loopback, journal_records, reload, run_json, serve, serve_fails, write_certificate
 
 other_host = ("192.0.2.1", 0)
 monitoring_paths = ("/metrics", "/livez", "/readyz", "/quorumz")
@@ -220,3 +221,103 @@ def test_remote_requests(work, is_isolated, wildcard):
         issue_certificate(work, "third")
         reload(node)
         assert node.metrics()[metric] > expiry
+
+
+def test_an_open_port_needs_a_token_and_tls(work):
+    issue_certificate(work, "node.crt")
+    certificate = "LOCKSTEP_ADMIN_CERTIFICATE=node.pem", "LOCKSTEP_ADMIN_CERTIFICATE_KEY=node.key"
+    for settings in (), certificate, ("LOCKSTEP_ADMIN_TOKEN_FILE=token",), ("LOCKSTEP_ADMIN_OPERATORS=operators",):
+        fails(
+            2, ["needs a token and TLS"], "env", *settings, program, "serve", "--data", "data", "--admin", "0.0.0.0:0"
+        )
+
+
+def add_operator(name, roles):
+    """Adds an operator to the file `operators`, and returns the file with the token."""
+    token = run(program, "credentials", "add", "operators", "--operator", name, "--roles", roles)
+    return write_secret(".", name + ".token", token.strip())
+
+
+def test_operators_have_names_and_roles(work):
+    alice, bob = add_operator("alice", "change"), add_operator("bob", "watch,read")
+    with serve(program, "data", settings={"admin.operators": work + "/operators"}) as node:
+        admin = "--admin", node.addresses["admin"]
+        fails(
+            2,
+            ["operator bob lacks the role 'change'"],
+            program,
+            "credentials",
+            "block",
+            "7",
+            *admin,
+            "--token-file",
+            bob,
+        )
+        run(program, "credentials", "block", "7", *admin, "--token-file", alice)
+        run(program, "credentials", "unblock", "7", *admin)
+        node.wait_log('operator alice at 127.0.0.1: "POST /cluster/block?attempt=')
+
+        # The console needs no more than these two roles.
+        token = Path(bob).read_text().strip()
+        assert run(program, "ui", *admin, "--token-file", bob).strip().endswith("#token=" + token)
+        assert status(node.port("admin"), "GET /ui/api/range?job=1", Authorization="Bearer " + token) == 200
+        node.wait_log('operator bob at 127.0.0.1: "GET /ui/api/range"')
+
+        run(program, "credentials", "revoke", "operators", "--operator", "bob")
+        node.wait(
+            "bob is revoked", lambda: status(node.port("admin"), "GET /traffic", Authorization="Bearer " + token) == 401
+        )
+        listed = run_json(program, "credentials", "list", "operators")
+        assert (listed["operator"], listed["roles"]) == ("alice", "change")
+        node.stop()
+
+    records = journal_records(program, "data", "--type", "block")
+    assert [(each["operator"], each["principal"], each["body"]) for each in records] == [
+        (name, 0, {"principal": 7}) for name in ("alice", "local")
+    ]
+    assert "operator alice" in run(program, "journal", "dump", "data")
+    assert struct.pack("<16sQ", b"alice", 7) in min(Path("data").glob("seg-*.jnl")).read_bytes()
+
+
+def test_a_clients_credentials_are_not_operators(work):
+    add_operator("alice", "change")
+    run(program, "credentials", "add", "credentials", "--principal", "7", "--label", "change")
+    fails(2, ["use two files"], program, "credentials", "add", "operators", "--principal", "7")
+    fails(2, ["use two files"], program, "credentials", "add", "credentials", "--operator", "bob", "--roles", "read")
+    fails(2, ["roles must be"], program, "credentials", "add", "operators", "--operator", "bob")
+
+    os.environ["LOCKSTEP_ADMIN_OPERATORS"] = work + "/credentials"
+    serve_fails(2, ["credentials:2: an operator's name"], program, "data")
+
+
+def test_the_log_names_each_caller(work, is_isolated):
+    source = other_host if is_isolated else ("127.0.0.2", 0)
+    ca, token = issue_certificate(work, "node.crt"), write_secret(work, "token", "a" * 32)
+    settings = {
+        "admin.token_file": token,
+        "admin.certificate": work + "/node.pem",
+        "admin.certificate_key": work + "/node.key",
+    }
+    with serve(program, "data", settings=settings) as node:
+
+        def ask(request, presented):
+            return status(node.port("admin"), request, ca, source, Authorization="Bearer " + presented)
+
+        guesses = 200
+        assert all(ask("GET /backup", f"guess number {i:08}") == 401 for i in range(guesses))
+        assert node.metrics()["lockstep_admin_rejected_tokens_total"] == guesses
+
+        for request in "GET /backup", "GET /cluster/blocked", "GET /status", "POST /snapshot":
+            assert ask(request, "a" * 32) == 200
+            node.wait_log(f'info admin: operator admin at {source[0]}: "{request}"')
+
+        backup = BackupRun(program, [node.addresses["admin"]], "backup")
+        backup.wait_for_seq(0)
+        backup.stop()
+        node.stop()
+
+    log = node.log_text()
+    assert 0 < log.count(f'rejected the token of an unknown caller at {source[0]}: "GET /backup"') < guesses
+    assert "more tokens without logging the callers" in log
+    assert log.count('operator local at 127.0.0.1: "GET /backup/log"\n') == 1
+    assert "guess number" not in log and "a" * 32 not in log

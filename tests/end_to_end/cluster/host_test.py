@@ -164,6 +164,23 @@ def test_stalled_log(work):
         node.stop()
 
 
+def test_a_flood_of_lines_displaces_no_change_and_no_backup(work):
+    with node_with_full_pipe(work) as (node, pipe):
+        # Fill the rest of the queue with lines that are shorter than those in question.
+        metric = "lockstep_log_dropped_lines_total"
+        for _ in range(200):
+            node.get("/", 307)
+        dropped = node.metrics()[metric]
+        assert node.metrics()[metric] > dropped
+
+        node.post("/snapshot")
+        node.get("/backup")
+        text = bytearray()
+        node.wait("the loss is logged", lambda: text.extend(pipe.read() or b"") or b"warning log: dropped" in text)
+        for request in b"POST /snapshot", b"GET /backup":
+            assert b'operator local at 127.0.0.1: "%s"' % request in text
+
+
 def test_blocked_actor_log(work):
     path = work + "/blocked.log"
     with start(work, settings={"log.actor_file": path, "node.shutdown_timeout_ms": 1000}) as node:

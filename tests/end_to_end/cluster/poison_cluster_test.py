@@ -85,6 +85,9 @@ def halted_cluster_resumes(cluster):
     assert poison_add(cluster, 1) == 2
     assert "77" in run(lockstep, "credentials", "blocked", "--admin", *cluster.admins())
 
+    records = journal_records(lockstep, cluster.data(cluster.leader()))
+    assert {"block", "skip", "unban"} <= {each["type"] for each in records if each["operator"] == "local"}
+
 
 def absent_members_agree(cluster):
     """Node 3 stops after it has got the batch, so the others cannot rule out that it has released a result."""

@@ -227,6 +227,13 @@ def test_info_lists_the_events(history):
         assert kind == "backup" or "of chronicle.Counter" in events[1]["text"]  # The name before the rename.
         assert events[3]["first_seq"] <= changed.seq <= events[3]["last_seq"]
 
+        # The first release and the skip had no operator. A backup's listing has no names.
+        if kind in ("whole", "no snapshots"):
+            assert [each.get("operator") for each in events] == [None, None] + ["local"] * 4, kind
+
+    named = {each["type"] for each in journal_records(lockstep, history.copies["whole"]) if each["operator"] == "local"}
+    assert named == {"membership", "freeze", "activate", "compact", "break"}
+
     for kind in "pruned", "refilled", "bundle":
         assert run_json(lockstep, "info", history.copies[kind])["events"][0]["kind"] == "gap"
 

@@ -632,7 +632,7 @@ def test_queries_need_the_token_and_only_read(work):
         assert request(admin, "/ui/..").status == 404
         assert request(admin, "/ui/api/info", Origin="http://other.example", **token).status == 403
         assert request(admin, "/ui/api/info", Host="other.example", **token).status == 403
-        assert request(admin, "/ui/api/info", "POST", **token).status == 405
+        assert request(admin, "/ui/api/info", "POST", **token).status == 404
         for text in (
             "serve?job=1",
             "trace?job=1&at=1&perfetto=x",

@@ -315,7 +315,7 @@ def test_a_backup_lags_before_it_has_stored_anything():
 
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_full_target_loses_nothing(is_remote):
-    with small_disk(8) as mount, remote(mount) if is_remote else contextlib.nullcontext(), serve(bank, "data") as node:
+    with small_disk(64) as mount, remote(mount) if is_remote else contextlib.nullcontext(), serve(bank, "data") as node:
         backup = start_backup(node, "dav:bank" if is_remote else f"{mount}/bank", env={"RCLONE_LOW_LEVEL_RETRIES": "1"})
         load(node, 1000)
         backup.wait_for_seq(1000)

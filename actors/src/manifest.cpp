@@ -49,6 +49,16 @@ void add_hooks(const detail::StateTable& table, std::uint32_t index, const std::
   enclosing.pop_back();
 }
 
+/// Adds the may_read() functions that guard a public stream. Those of a GroupLink never change.
+void add_read_checks(const ActorType& actor, const StreamType& stream, Manifest::Properties& all) {
+  if (!stream.is_public() || actor.is_link()) return;
+
+  if (stream.may_read != nullptr) all[fmt::format("declaration may_read() for stream {}", stream.name)] = "yes";
+  const bool checks_events =
+      std::ranges::any_of(stream.events, [](const EventType& event) { return event.may_read != nullptr; });
+  if (checks_events) all[fmt::format("declaration may_read() for events of {}", stream.name)] = "yes";
+}
+
 /// Adds what only the check of an upgrade needs to know.
 void add_upgrade_properties(const ActorType& actor, Manifest::Properties& all) {
   std::vector<std::uint32_t> enclosing;
@@ -61,6 +71,7 @@ void add_upgrade_properties(const ActorType& actor, Manifest::Properties& all) {
   if (actor.start != nullptr) all["declaration start()"] = "yes";
   if (actor.queries_initial_state) all["declaration queries_initial_state"] = "yes";
   if (actor.is_link()) all["declaration relay"] = std::to_string(actor.relay);
+  for (const StreamType& stream : actor.streams) add_read_checks(actor, stream, all);
   for (const Handler& handler : actor.handlers) {
     for (const DeclaredReply& reply : handler.replies)
       all[fmt::format("declaration ReplyTo {} {}", handler.message_name,

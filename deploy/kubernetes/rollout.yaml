@@ -129,7 +129,9 @@ data:
     done
 
     executable=$(readlink /usr/local/bin/app)
-    exec lockstep upgrade "${executable##*-}"
+    release=${executable##*-}
+    [[ $release != "$CONFIRMED_RELEASE" ]] || exec lockstep upgrade "$release" --confirm
+    exec lockstep upgrade "$release"
 ---
 apiVersion: batch/v1
 kind: Job
@@ -141,7 +143,7 @@ spec:
   activeDeadlineSeconds: 3600
   podFailurePolicy:
     rules:
-      # A wrong image, or a release that cannot take over the data.
+      # A wrong image, or a release that cannot take over the data or lacks its confirmation.
       - {action: FailJob, onExitCodes: {operator: In, values: [1, 2, 4]}}
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
   template:
@@ -163,6 +165,8 @@ spec:
           image: bank:1  # The same image as in bank.yaml.
           command: [bash, /etc/rollout/rollout.sh]
           env:
+            # The number of a release that may widen access. It confirms no other release.
+            - {name: CONFIRMED_RELEASE, value: ""}
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}

@@ -35,9 +35,9 @@ enum class UpgradeStep : std::uint16_t {
 struct UpgradeMessageHeader {
   std::uint32_t version = 1;
   UpgradeStep step = UpgradeStep::failed;
-  std::uint16_t round =
-      0;  ///< The number of catch-ups that the leader has ordered. A report repeats that of its order.
-  std::uint64_t attempt = 0;  ///< Identifies one run of the `upgrade` command.
+  std::uint8_t round = 0;  ///< The number of catch-ups that the leader has ordered. A report repeats that of its order.
+  std::uint8_t widens_access = 0;  ///< 1 in a report if the plan has UpgradePlan::wider_access.
+  std::uint64_t attempt = 0;       ///< Identifies one run of the `upgrade` command.
   /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
   std::uint64_t frozen_batch = 0;
   std::uint32_t release = 0;  ///< The N of the file NAME-N that is to run the next release.
@@ -47,6 +47,7 @@ struct UpgradeMessageHeader {
 };
 static_assert(sizeof(UpgradeMessageHeader) == 32 && offsetof(UpgradeMessageHeader, attempt) == 8);
 static_assert(offsetof(UpgradeMessageHeader, step) == 4 && offsetof(UpgradeMessageHeader, round) == 6);
+static_assert(offsetof(UpgradeMessageHeader, widens_access) == 7);
 static_assert(offsetof(UpgradeMessageHeader, frozen_batch) == 16 && offsetof(UpgradeMessageHeader, pause_ms) == 28);
 
 struct UpgradeMessage {

@@ -105,9 +105,11 @@ Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters,
     is_valid = is_valid && parsed.has_value();
     return parsed.value_or(0);
   };
+  const auto confirmation = parameters.extract("confirm");
   UpgradeRequest request{.attempt = number(parameters["attempt"]),
                          .release = number(parameters["release"]),
                          .is_dry_run = number(parameters["dry_run"]) != 0,
+                         .is_confirmed = confirmation && number(confirmation.mapped()) != 0,
                          .max_pause_ms = number(parameters["max_pause_ms"]),
                          .timeout_ms = number(parameters["timeout_ms"]),
                          .plan_wait_ms = 10'000,
@@ -122,7 +124,7 @@ Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters,
   return agent.request(std::move(request));
 }
 
-/// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID,
+/// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID[&confirm=1],
 /// POST /upgrade?proceed=1 and POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
 /// `release` is then the data's release number after the upgrade.
 std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters,

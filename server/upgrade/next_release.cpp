@@ -163,7 +163,11 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
     environment.enter_thread();
     pause_ms += construction_ms(LOCKSTEP_TRY(task.state->view()), application, clock);
   }
-  return UpgradeMessage{{.step = UpgradeStep::rehearsed, .pause_ms = static_cast<std::uint32_t>(pause_ms)}, record};
+  const bool widens_access = !plan.wider_access.empty() && !task.is_from_old_node;
+  return UpgradeMessage{{.step = UpgradeStep::rehearsed,
+                         .widens_access = widens_access,
+                         .pause_ms = static_cast<std::uint32_t>(pause_ms)},
+                        record};
 }
 
 /// Checks that the upgrade fits beside the running node. Only a migration can tell the sizes of converted actors.

@@ -100,10 +100,16 @@ class OfflineUpgrader {
     record_.to.executable = find_earlier_executable();
     result_.changes = planned.changes;
     result_.warnings = planned.warnings;
+    result_.wider_access = planned.wider_access;
     needs_trial_ = needs_trial(application_, planned);
-    if (planned.is_compatible()) return {};
-    return fail(ErrorCode::incompatible,
-                fmt::format("{}: cannot upgrade to this program:\n  {}", data_, join(planned.problems, "\n  ")));
+    if (!planned.is_compatible())
+      return fail(ErrorCode::incompatible,
+                  fmt::format("{}: cannot upgrade to this program:\n  {}", data_, join(planned.problems, "\n  ")));
+
+    if (planned.wider_access.empty() || options_.is_confirmed || options_.dry_run) return {};
+    return fail(ErrorCode::usage,
+                fmt::format("{}: this program widens access; to accept that, repeat the command with --confirm:\n  {}",
+                            data_, join(planned.wider_access, "\n  ")));
   }
 
   [[nodiscard]] bool is_installed_as(std::uint32_t number) const {

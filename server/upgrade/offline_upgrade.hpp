@@ -18,7 +18,8 @@
 namespace lockstep {
 
 struct OfflineUpgradeOptions {
-  bool dry_run = false;  ///< Runs the migration, but writes nothing.
+  bool dry_run = false;       ///< Runs the migration, but writes nothing.
+  bool is_confirmed = false;  ///< The program may widen access.
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
   /// Called if needs_trial(). The real migration must produce the same hash, which shows that it is deterministic.
   std::function<Result<TrialReport>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
@@ -32,6 +33,7 @@ struct OfflineUpgrade {
   Activation activation = {};
   std::vector<std::string> changes = {};
   std::vector<std::string> warnings = {};
+  std::vector<std::string> wider_access = {};
 };
 
 /// Upgrades `config.data`, with the limits that `config` sets. Can be repeated after any failure.

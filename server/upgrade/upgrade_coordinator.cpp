@@ -62,6 +62,14 @@ void UpgradeCoordinator::check_exclusions() {
     abandon("--without-members names the leader; run `lockstep cluster transfer` first");
 }
 
+void UpgradeCoordinator::require_confirmation(const UpgradeMessage& report) {
+  if (report.header.widens_access == 0 || request_.is_confirmed || request_.is_dry_run) return;
+
+  progress_.plan = report.record.reason;
+  progress_.expected_pause_ms = report.header.pause_ms;
+  abandon(std::string(unconfirmed_access_reason));
+}
+
 void UpgradeCoordinator::abandon(std::string reason) {
   if (!has_ended_ && progress_.phase != UpgradePhase::activating && progress_.reason.empty())
     progress_.reason = std::move(reason);
@@ -73,6 +81,7 @@ void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& r
     fenced_.insert(sender);
     reports_.erase(sender);
   }
+  require_confirmation(report);
   const bool had_reported = reports_.contains(sender);
   if (report.header.step == UpgradeStep::failed)
     abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,

@@ -21,6 +21,7 @@
 #include <map>
 #include <set>
 #include <string>
+#include <string_view>
 
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
@@ -31,6 +32,7 @@ struct UpgradeRequest {
   std::uint64_t attempt = 0;  ///< Identifies this upgrade attempt. The caller chooses a random nonzero value.
   std::uint32_t release = 0;  ///< The N of the file NAME-N that is to run the next release.
   bool is_dry_run = false;
+  bool is_confirmed = false;  ///< The release may widen access.
   /// Longest time for which the upgrade may pause writes. The limit applies both to the pause estimated in advance and
   /// to the actual pause, measured until the leader decides to activate the new release.
   std::uint32_t max_pause_ms = 5000;
@@ -47,6 +49,10 @@ struct UpgradeRequest {
 [[nodiscard]] constexpr std::uint64_t suggested_max_pause_s(std::uint64_t expected_pause_ms) {
   return expected_pause_ms * 3 / 2000 + 1;
 }
+
+/// The UpgradeProgress::reason of an attempt that lacks UpgradeRequest::is_confirmed.
+inline constexpr std::string_view unconfirmed_access_reason =
+    "the release widens access; read the plan's warnings, and to accept them, repeat the command with --confirm";
 
 enum class UpgradePhase { idle, rehearsing, rehearsed, migrating, activating, abandoned };
 
@@ -79,6 +85,7 @@ class UpgradeCoordinator {
 
  private:
   void check_exclusions();
+  void require_confirmation(const UpgradeMessage& report);
   /// Returns true once all participants have reported. Abandons the attempt if one is unreachable or late.
   bool has_all_reports();
   [[nodiscard]] bool needs_catch_up() const;
@@ -101,7 +108,7 @@ class UpgradeCoordinator {
   UpgradeRequest request_;
   UpgradeProgress progress_;
   UpgradeStep order_ = UpgradeStep::rehearse;
-  std::uint16_t round_ = 0;
+  std::uint8_t round_ = 0;
   std::uint64_t first_batch_;                        // The end of the log when the attempt began.
   std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports for order_, by sender.
   std::set<std::uint64_t> fenced_;                   // The members that only switch their executable.

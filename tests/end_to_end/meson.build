@@ -98,6 +98,7 @@ end_to_end = {
   'storage/releases': [ledgers, lockstep],
   'storage/restore': [bank, matching_engine, lockstep, poison, ledgers, ledger_client],
   'storage/rollback': [ledger_variant, lockstep],
+  'storage/wider_access': [vault, lockstep],
   'storage/placement': [echo],
   'storage/lost_files': [patients],
   'storage/restart': [kv, lockstep, poison],

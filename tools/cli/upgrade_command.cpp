@@ -106,6 +106,7 @@ ExitCode check_upgrade(const Application* application, const std::string& path, 
                      {"changes", plan.changes},
                      {"problems", plan.problems},
                      {"warnings", plan.warnings},
+                     {"wider_access", plan.wider_access},
                      {"migrated_actors", plan.migrated_actors},
                      {"tried_migration", checked->has_tried_migration}});
   } else {
@@ -139,8 +140,8 @@ struct WatchedNode {
 
 class OnlineUpgrade {
  public:
-  OnlineUpgrade(const OnlineUpgradeOptions& options, bool is_dry_run, bool as_json)
-      : options_(options), is_dry_run_(is_dry_run), as_json_(as_json) {}
+  OnlineUpgrade(const OnlineUpgradeOptions& options, bool is_dry_run, bool is_confirmed, bool as_json)
+      : options_(options), is_dry_run_(is_dry_run), is_confirmed_(is_confirmed), as_json_(as_json) {}
 
   ExitCode run();
 
@@ -166,6 +167,7 @@ class OnlineUpgrade {
 
   const OnlineUpgradeOptions& options_;
   const bool is_dry_run_;
+  const bool is_confirmed_;
   const bool as_json_;
   const int reply_timeout_ms_ = default_timeout_ms(2000);
   const StopSignals signals_;
@@ -258,6 +260,7 @@ Result<void> OnlineUpgrade::start() {
       return fail(ErrorCode::usage, fmt::format("--without-members takes member IDs, but got '{}'", id));
     path += id + ",";
   }
+  if (is_confirmed_) path += "&confirm=1";  // Version 0.6.0 rejects the parameter.
   result_["outcome"] = "unknown";
   const nlohmann::json reply = parse_json(LOCKSTEP_TRY(admin_post(leader_->admin, path, reply_timeout_ms_)));
   if (const std::string error = reply.value("error", ""); !error.empty()) {
@@ -369,7 +372,7 @@ Result<void> OnlineUpgrade::refresh() {
 Result<void> OnlineUpgrade::abandoned(const std::string& reason, bool by_election) {
   lost_leadership_ = by_election && !result_.contains("plan") && !was_interrupted_;
   result_["outcome"] = "abandoned";
-  return fail(ErrorCode::incomplete,
+  return fail(reason == unconfirmed_access_reason ? ErrorCode::usage : ErrorCode::incomplete,
               fmt::format("the upgrade was abandoned, and release {} is still running: {}", from_, reason));
 }
 
@@ -400,16 +403,13 @@ void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& opti
   add_admin_options(command);
 }
 
-ExitCode upgrade_online(const OnlineUpgradeOptions& options, bool is_dry_run, bool as_json) {
-  return OnlineUpgrade(options, is_dry_run, as_json).run();
-}
-
 struct UpgradeCommand {
   const Application* application;
   std::string data = {};
   std::string config_file = {};
   std::optional<std::string> check = {};
   bool dry_run = false;
+  bool is_confirmed = false;
   bool json = false;
   OnlineUpgradeOptions online = {};
 
@@ -440,8 +440,9 @@ struct UpgradeCommand {
       progress->update(bytes);
     };
     PosixDisk disk;
-    auto upgraded = upgrade_offline(disk, config, *application,
-                                    {dry_run, show, ReleaseProcess::run_trial, ReleaseProcess::find_difference});
+    auto upgraded =
+        upgrade_offline(disk, config, *application,
+                        {dry_run, is_confirmed, show, ReleaseProcess::run_trial, ReleaseProcess::find_difference});
     if (upgraded && upgraded->is_needed && !dry_run)
       record_own_executable(data, application->digest(), config.releases);
     return upgraded;
@@ -459,6 +460,7 @@ struct UpgradeCommand {
       fmt::print(
           "note: this program declares release {0}, so the next migrate() hook needs From<{0}> and `.release = {1}`\n",
           application->release(), std::max(application->release(), record.to.history.rolled_back_release) + 1);
+    if (dry_run && !upgrade.wider_access.empty()) fmt::print("  access widens, so the upgrade needs --confirm\n");
     if (dry_run) return fmt::print("dry run: the migration succeeded, and nothing was written\n");
     fmt::print("upgraded at seq {}; the state root was {} and is now {}\n", record.position.seq,
                record.old_root.short_hex(), record.new_root.short_hex());
@@ -468,11 +470,9 @@ struct UpgradeCommand {
 
   [[nodiscard]] nlohmann::json json_of(const OfflineUpgrade& upgrade) const {
     const Activation& record = upgrade.activation;
-    nlohmann::json out{{"outcome", "unchanged"},
-                       {"from", record.from.release},
-                       {"to", record.to.release},
-                       {"changes", upgrade.changes},
-                       {"warnings", upgrade.warnings}};
+    nlohmann::json out{{"outcome", "unchanged"},       {"from", record.from.release},
+                       {"to", record.to.release},      {"changes", upgrade.changes},
+                       {"warnings", upgrade.warnings}, {"wider_access", upgrade.wider_access}};
     if (upgrade.is_needed)
       out.update({{"outcome", dry_run ? "rehearsed" : "upgraded"},
                   {"batch", record.position.index},
@@ -484,7 +484,7 @@ struct UpgradeCommand {
 
   ExitCode run() {
     if (online.release != 0 || !online.admins.empty() || !online.without.empty()) {
-      if (data.empty() && !check) return upgrade_online(online, dry_run, json);
+      if (data.empty() && !check) return OnlineUpgrade(online, dry_run, is_confirmed, json).run();
       return report(
           {ErrorCode::usage, "RELEASE, --admin and --without-members cannot be combined with --data or --check"});
     }
@@ -517,6 +517,7 @@ void add_upgrade(cli::Command parent, const Application* application) {
       "Only check this program against an old manifest, snapshot or data directory; exit with 4 if incompatible");
   add_online_upgrade_options(command, own->online);
   command.flag("--dry-run", &own->dry_run, "Print the plan and try the migration, but change nothing");
+  command.flag("--confirm", &own->is_confirmed, "Accept a release that widens access, as the plan's warnings list");
   command.json_flag(&own->json);
 }
 

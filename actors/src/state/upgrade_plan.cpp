@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <optional>
 
 #include "actors/src/messages/canonical_schema.hpp"
 #include "actors/src/state/conversion_plan.hpp"
@@ -52,6 +53,13 @@ std::vector<std::string> listed_changes(const Manifest& before, const Manifest& 
   return changes;
 }
 
+/// Returns true if `rule` accepts every key that `other` does.
+bool includes_keys(const KeyRule& rule, const KeyRule& other) {
+  if (other.is_integer()) return rule.contains(other.first) && rule.contains(other.last);
+  const bool has_kind = rule.kind == other.kind || rule.kind == KeyRule::Kind::string;
+  return has_kind && other.max_bytes <= rule.max_bytes;
+}
+
 class UpgradePlanner {
  public:
   UpgradePlanner(const Manifest& old, const Application& application, const ReleaseHistory& history, PlanScope scope)
@@ -97,6 +105,12 @@ class UpgradePlanner {
   template <class... Args>
   void warn(fmt::format_string<Args...> text, Args&&... args) {
     plan_.warnings.push_back(fmt::format(text, std::forward<Args>(args)...));
+  }
+
+  template <class... Args>
+  void warn_of_wider_access(fmt::format_string<Args...> text, Args&&... args) {
+    plan_.wider_access.push_back(fmt::format(text, std::forward<Args>(args)...));
+    warn("wider access: {}", plan_.wider_access.back());
   }
 
   [[nodiscard]] std::uint64_t old_version() const {
@@ -353,13 +367,18 @@ class UpgradePlanner {
     if (!property(before_, actor, "declaration queries_initial_state").empty() && !actor.queries_initial_state)
       warn("actor {}: a query of a missing actor now fails with no_actor", actor.name);
 
-    const std::string keys = property(before_, actor, "Keys");
-    const KeyRule::Kind kind = old_.keys(actor.name).kind;
-    bool keeps_keys = kind == actor.keys.kind;
-    if (kind == KeyRule::Kind::integer)
-      keeps_keys = actor.keys.contains(number_after(keys, "")) && actor.keys.contains(number_after(keys, " to "));
-    if (kind == KeyRule::Kind::string) keeps_keys &= number_after(keys, " at most ") <= actor.keys.max_bytes;
-    if (!keeps_keys) warn("actor {}: a message now fails unless its key is {}", actor.name, actor.keys.describe());
+    const KeyRule keys = old_keys(actor);
+    if (keys.kind != actor.keys.kind || !includes_keys(actor.keys, keys))
+      warn("actor {}: a message now fails unless its key is {}", actor.name, actor.keys.describe());
+  }
+
+  [[nodiscard]] KeyRule old_keys(const ActorType& actor) const {
+    const std::string text = property(before_, actor, "Keys");
+    KeyRule keys = old_.keys(actor.name);
+    if (keys.kind == KeyRule::Kind::string)
+      keys.max_bytes = static_cast<std::uint32_t>(number_after(text, " at most "));
+    if (keys.is_integer() && !text.empty()) keys = {number_after(text, ""), number_after(text, " to ")};
+    return keys;
   }
 
   void warn_of_new_replies(const ActorType& actor) {
@@ -408,9 +427,10 @@ class UpgradePlanner {
     }
   }
 
-  /// Returns the Access that the old release gave to "message NAME" or "stream NAME".
-  [[nodiscard]] Access old_access(const ActorType& actor, const std::string& subject) const {
+  /// Returns the Access that the old release gave to "message NAME" or "stream NAME", or nullopt if it had none such.
+  [[nodiscard]] std::optional<Access> old_access(const ActorType& actor, const std::string& subject) const {
     const std::string use = property(before_, actor, subject);
+    if (use.empty()) return std::nullopt;
     if (!use.starts_with("Accepts") && use != "public") return Access::none;
     if (old_version() < first_version_with_access) return Access::users;
 
@@ -419,26 +439,98 @@ class UpgradePlanner {
     return text == access_text(Access::owner) ? Access::owner : Access::users;
   }
 
-  /// Lists each message and stream to which users gain or lose access.
+  /// Returns the name of the old stream whose stored events `stream` gets, or an empty string.
+  [[nodiscard]] std::string old_stream_name(const ActorType& actor, const StreamType& stream) const {
+    for (const auto& [name, use] : properties_under(before_, fmt::format("actor {}: stream ", actor.name)))
+      if (detail::name_after_renames(&actor.table().code(0), name) == stream.name) return name;
+    return "";
+  }
+
+  /// Lists each change in what clients and other groups can reach. See docs/reference/migration.md#wider-access.
   void list_access_changes() {
     for (const ActorType& actor : application_.actors()) {
-      if (actor.is_link()) continue;  // It has always admitted only the relay.
-      std::vector<std::string> lost;
-      const auto compare_access = [&](const std::string& subject, Access access) {
-        const Access old = old_access(actor, subject);
-        if (old == access || std::max(old, access) <= Access::services) return;
-        plan_.changes.push_back(fmt::format("actor {}: {} is open to {}, instead of {}", actor.name, subject,
-                                            access_text(access), access_text(old)));
-        if (access < old) lost.push_back(subject);
-      };
+      if (actor.is_link()) {
+        compare_link_access(actor);
+        continue;
+      }
 
-      for (const Handler& handler : actor.handlers)
-        compare_access(fmt::format("message {}", handler.message_name), handler.access);
-      for (const StreamType& stream : actor.streams)
-        compare_access(fmt::format("stream {}", stream.name), stream.access);
+      std::vector<std::string> lost;
+      for (const Handler& handler : actor.handlers) compare_message_access(actor, handler, lost);
+      for (const StreamType& stream : actor.streams) compare_stream_access(actor, stream, lost);
+      compare_key_access(actor);
       if (!lost.empty())
         warn("actor {}: users with signed tokens lose access to {}; to keep it, use ForUsers or for_users()",
              actor.name, join(lost, ", "));
+    }
+  }
+
+  /// `old` is nullopt for a new message or stream. Adds `subject` to `lost` if users lose access to it.
+  void compare_access(const ActorType& actor, const std::string& subject, std::optional<Access> old, Access access,
+                      std::vector<std::string>& lost) {
+    const Access before = old.value_or(Access::none);
+    const bool concerns_users = std::max(before, access) > Access::services;
+    const bool was_internal = old == Access::none;
+    if (before == access || !(concerns_users || was_internal)) return;
+
+    const std::string change = fmt::format("actor {}: {} is open to {}, instead of {}", actor.name, subject,
+                                           access_text(access), access_text(before));
+    if (access > before) return warn_of_wider_access("{}", change);
+    plan_.changes.push_back(change);
+    lost.push_back(subject);
+  }
+
+  void compare_message_access(const ActorType& actor, const Handler& handler, std::vector<std::string>& lost) {
+    const std::string subject = fmt::format("message {}", handler.message_name);
+    const std::string use = property(before_, actor, subject);
+    compare_access(actor, subject, old_access(actor, subject), handler.access, lost);
+    if (use.empty() || handler.access <= Access::services || handler.is_query()) return;
+
+    if (use.contains("query"))
+      warn_of_wider_access("actor {}: {} was a query, and now lets users change the actor", actor.name, subject);
+    else if (handler.creates && !use.contains("Creates"))
+      warn_of_wider_access("actor {}: {} now lets users create actors", actor.name, subject);
+  }
+
+  void compare_stream_access(const ActorType& actor, const StreamType& stream, std::vector<std::string>& lost) {
+    const std::string old_name = old_stream_name(actor, stream);
+    const std::string subject = fmt::format("stream {}", stream.name);
+    compare_access(actor, subject, old_access(actor, "stream " + old_name), stream.access, lost);
+    if (!stream.is_public()) return;
+
+    for (const std::string_view guarded : {"stream", "events of"}) {
+      const std::string key = fmt::format("declaration may_read() for {} ", guarded);
+      const bool had_check = !property(before_, actor, key + old_name).empty();
+      const bool has_check = !property(after_, actor, key + std::string(stream.name)).empty();
+      if (had_check && !has_check)
+        warn_of_wider_access("actor {}: may_read() no longer checks the {} {}", actor.name, guarded, stream.name);
+    }
+  }
+
+  void compare_key_access(const ActorType& actor) {
+    const auto admits_users = [](const auto& each) { return each.access > Access::services; };
+    const bool has_users =
+        std::ranges::any_of(actor.handlers, admits_users) || std::ranges::any_of(actor.streams, admits_users);
+    if (!has_users || !old_.states().contains(actor.name)) return;
+
+    if (const KeyRule keys = old_keys(actor); !includes_keys(keys, actor.keys))
+      warn_of_wider_access("actor {}: the key that a user names can be {}, instead of {}", actor.name,
+                           actor.keys.describe(), keys.describe());
+  }
+
+  /// Another group can call each actor that handles a message of the link, even one in Receives.
+  void compare_link_access(const ActorType& link) {
+    const std::string relay = property(before_, link, "declaration relay");
+    if (!relay.empty() && relay != std::to_string(link.relay))
+      warn_of_wider_access("the GroupLink accepts the principal {}, instead of {}", link.relay, relay);
+
+    for (const CallType& call : link.calls) {
+      const bool was_listed = !property(before_, link, fmt::format("call {}", call.request_name)).empty();
+      for (const ActorType& actor : application_.actors()) {
+        if (actor.is_link() || application_.find(actor.id, name_id(call.request_name)) == nullptr) continue;
+        const bool was_handled = !property(before_, actor, fmt::format("message {}", call.request_name)).empty();
+        if (!was_listed || !was_handled)
+          warn_of_wider_access("actor {}: other groups can now call it with {}", actor.name, call.request_name);
+      }
     }
   }
 
@@ -593,6 +685,7 @@ std::string UpgradePlan::text() const {
   for (const std::string& problem : problems) lines += fmt::format("  rejected: {}\n", problem);
   if (!is_compatible()) return lines;
   for (const std::string& warning : warnings) lines += fmt::format("  warning: {}\n", warning);
+  if (!wider_access.empty()) lines += "  access widens, so the upgrade needs --confirm\n";
   for (const std::string& actor : migrated_actors) lines += fmt::format("  every {} actor is migrated\n", actor);
   return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;
 }

@@ -337,6 +337,20 @@ def test_rollout_takes_an_unconfirmed_learner_for_a_voter():
     assert next_step("old,unready old,unready old,unready", None).startswith("wait bank-1 does not answer")
 
 
+@pytest.mark.parametrize(
+    "confirmed, arguments", [(None, "upgrade 12"), ("1", "upgrade 12"), ("12", "upgrade 12 --confirm")]
+)
+def test_rollout_confirms_only_the_release_that_it_names(confirmed, arguments):
+    manifests = {each["kind"]: each for each in yaml.safe_load_all((deploy / "kubernetes/rollout.yaml").read_text())}
+    variables = manifests["Job"]["spec"]["template"]["spec"]["containers"][0]["env"]
+    default = next(each["value"] for each in variables if each["name"] == "CONFIRMED_RELEASE")
+    last_step = manifests["ConfigMap"]["data"]["rollout.sh"].rpartition("\ndone\n")[2]
+
+    os.symlink("/releases/bank-12", "app")
+    script = last_step.replace("/usr/local/bin/app", "app").replace("exec lockstep", "exec echo")
+    assert run("env", f"CONFIRMED_RELEASE={confirmed or default}", "bash", "-euc", script).strip() == arguments
+
+
 def test_clients_reach_a_member_that_is_not_ready():
     manifests = yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())
     assert all(each["spec"]["publishNotReadyAddresses"] for each in manifests if each["kind"] == "Service")

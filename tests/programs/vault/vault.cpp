@@ -44,9 +44,10 @@ struct Vault {
   }
 };
 
+template <class Accepted>
 struct Peer {
   static constexpr auto name = "vault.Peer";
-  using Accepts = lockstep::Accepts<Flood>;
+  using Accepts = lockstep::Accepts<Accepted>;
   using Sends = lockstep::Sends<Flood>;
 
   void on(const Flood& m, lockstep::Context& cx) {
@@ -78,8 +79,16 @@ void combine(lockstep::resp::Command& exec, const lockstep::Address& actor, std:
 
 constexpr lockstep::resp::Application resp_application{.translate = translate, .render = render, .combine = combine};
 
+/// A test patches the last character in a copy of the executable. Only release 2 lets users send Flood.
+const volatile char variant[] = "vault-release=1";
+
 }  // namespace vault
 
 int main(int argc, char** argv) {
-  return lockstep::run<vault::Vault, vault::Peer>(argc, argv, {.resp = lockstep::resp::serve(vault::resp_application)});
+  using namespace vault;
+  const auto release = static_cast<std::uint32_t>(variant[sizeof variant - 2] - '0');
+  lockstep::Program program{.resp = lockstep::resp::serve(resp_application)};
+  program.release = release;
+  if (release == 2) return lockstep::run<Vault, Peer<lockstep::ForUsers<Flood>>>(argc, argv, program);
+  return lockstep::run<Vault, Peer<Flood>>(argc, argv, program);
 }

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 # The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
 http_sources = files(
+  'http/authority.cpp',
   'http/browser_policy.cpp',
+  'http/date_header.cpp',
   'http/http_codec.cpp',
   'http/json_payloads.cpp',
   'http/message_bodies.cpp',

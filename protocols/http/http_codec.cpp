@@ -37,7 +37,8 @@ struct Exchange final : CodecState {
     finished,   ///< The connection's last response was written.
   };
 
-  explicit Exchange(std::size_t max_body_bytes) : parser(request, max_body_bytes) {}
+  Exchange(std::size_t max_body_bytes, const Now& poll_time, DateHeader& shared_date)
+      : parser(request, max_body_bytes), now(poll_time), date(shared_date) {}
 
   /// Appends the status line and the headers that every response has.
   void write_head(std::string& out, std::string_view status) const;
@@ -48,6 +49,8 @@ struct Exchange final : CodecState {
 
   Request request;
   RequestParser parser;
+  const Now& now;
+  DateHeader& date;
   Stage stage = Stage::reading;
   bool awaits_token = false;       ///< The request must be served again once its token has been verified.
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
@@ -71,6 +74,7 @@ struct Exchange final : CodecState {
 
 void Exchange::write_head(std::string& out, std::string_view status) const {
   out.append("HTTP/1.1 ").append(status).append("\r\nCache-Control: no-store\r\n");
+  out += date.line_at(now.real_ns);
   if (!request.keeps_alive) out += "Connection: close\r\n";
   if (request.keeps_alive && request.is_http_1_0) out += "Connection: keep-alive\r\n";
   if (is_origin_allowed)
@@ -295,6 +299,7 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       native_(context.native),
       metrics_(context.metrics),
       limits_(context.limits),
+      now_(context.now),
       options_(std::move(options)),
       router_(context.application),
       bodies_(context.application.message_types(), intake_.max_payload_bytes()),
@@ -302,7 +307,8 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       openapi_(openapi_document(context.application)) {}
 
 Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
-  if (connection.state() == nullptr) connection.set_state(std::make_unique<Exchange>(bodies_.max_body_bytes()));
+  if (connection.state() == nullptr)
+    connection.set_state(std::make_unique<Exchange>(bodies_.max_body_bytes(), now_, date_));
   const Exchange& exchange = exchange_of(connection);
   const std::string_view input(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   for (std::size_t used = 0;;) {

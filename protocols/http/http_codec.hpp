@@ -17,6 +17,7 @@
 #include <string_view>
 
 #include "protocols/http/browser_policy.hpp"
+#include "protocols/http/date_header.hpp"
 #include "protocols/http/message_bodies.hpp"
 #include "protocols/http/websocket.hpp"
 #include "runtime/authentication/authenticator.hpp"
@@ -94,6 +95,8 @@ class HttpCodec final : public Codec {
   Codec& native_;
   PerimeterMetrics& metrics_;
   const CodecLimits& limits_;  ///< A reference, because a new member learns its cluster tag later.
+  const Now& now_;
+  DateHeader date_;
   Options options_;
   Router router_;
   MessageBodies bodies_;

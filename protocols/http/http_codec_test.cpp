@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 #include <fmt/format.h>
+#include <regex.h>
 
+#include <cstdint>
+#include <nlohmann/json.hpp>
 #include <random>
 
+#include "base/json_text.hpp"
+#include "protocols/http/date_header.hpp"
+#include "protocols/http/openapi.hpp"
 #include "protocols/http/problem.hpp"
 #include "protocols/http/testing/http_fixture.hpp"
 
@@ -122,6 +128,99 @@ TEST_CASE_FIXTURE(HttpFixture, "an invalid request names its fault and is not jo
     CHECK_FALSE(output.contains("Access-Control"));
   }
   CHECK(stamped() == 0);
+}
+
+TEST_CASE_FIXTURE(HttpFixture, "a request must name one well-formed host") {
+  const auto status_with = [&](const std::string& host) {
+    return statuses(ask("GET /v1 HTTP/1.1\r\nHost: " + host + "\r\n\r\n"));
+  };
+  for (const std::string host : {"db1", "DB1:", "127.0.0.1:8080", "[::1]", "[::ffff:1.2.3.4]:1"}) {
+    CAPTURE(host);
+    CHECK(status_with(host) == "200");
+  }
+  CHECK(status_with("a%2Db") == "403");
+  for (const std::string host : {"", ":80", "db1:x", "db1:1:2", "db1 db1", "db1/a", "a@db1", "a%2", "::1", "[", "[]",
+                                 "[::1", "[evil]", "[::1]x", "http://db1", "db1\r\nHost: db1"}) {
+    CAPTURE(host);
+    CHECK(status_with(host) == "400");
+  }
+  CHECK(statuses(ask("GET /v1 HTTP/1.0\r\n\r\n")) == "200");
+  CHECK(statuses(ask("GET /v1 HTTP/1.0\r\nHost: [\r\n\r\n")) == "400");
+}
+
+TEST_CASE_FIXTURE(HttpFixture, "the authority of a URL in the request line replaces the Host header") {
+  CHECK(ask("GET HTTP://db1:80/v1/Canvas/1/Search?text=a HTTP/1.1\r\nHost: evil\r\n\r\n").contains(R"("text":"a")"));
+  CHECK(statuses(ask(http_request("GET https://[::1]/v1"))) == "200");
+  CHECK(statuses(ask(http_request("GET http://db1?a"))) == statuses(ask(http_request("GET /?a"))));
+  CHECK(statuses(ask(http_request("GET http://evil/v1"))) == "403");
+  CHECK(statuses(ask("GET http://evil/v1 HTTP/1.0\r\n\r\n")) == "403");
+  CHECK(statuses(ask(http_request("GET http://localhost@evil/v1"))) == "400");
+  CHECK(statuses(ask(http_request("GET http:///v1"))) == "400");
+  CHECK(statuses(ask("GET http://db1/v1 HTTP/1.1\r\n\r\n")) == "400");
+}
+
+TEST_CASE("the Date header follows the clock in both directions") {
+  constexpr std::int64_t second_ns = 1'000'000'000;
+  http::DateHeader date;
+  CHECK(date.line_at(784'111'777 * second_ns) == "Date: Sun, 06 Nov 1994 08:49:37 GMT\r\n");
+  CHECK(date.line_at(1'835'481'600 * second_ns - 1) == "Date: Tue, 29 Feb 2028 23:59:59 GMT\r\n");
+  CHECK(date.line_at(0) == "Date: Thu, 01 Jan 1970 00:00:00 GMT\r\n");
+}
+
+TEST_CASE_FIXTURE(HttpFixture, "replies and errors have the date of the poll") {
+  int second = 0;
+  for (const std::string& request : {rank(1), http_request("GET /x"), std::string("nonsense\r\n\r\n")}) {
+    steady_ns += 1'000'000'000;
+    ++second;
+    CHECK(ask(request).contains(fmt::format("\r\nDate: Thu, 01 Jan 1970 00:00:0{} GMT\r\n", second)));
+  }
+}
+
+template <class Rule>
+struct Keyed {
+  static constexpr auto name = "keyed";
+  using Keys = Rule;
+  using Accepts = lockstep::Accepts<drawing::Rank>;
+
+  void on(const drawing::Rank&, Context&) {}
+};
+
+template <std::uint64_t first, std::uint64_t last>
+nlohmann::json key_schema() {
+  const nlohmann::json document = parse_json(http::openapi_document(application<Keyed<Keys<first, last>>>()));
+  return document.at("paths")
+      .at("/v1/keyed/{key}/lockstep.drawing.Rank")
+      .at("post")
+      .at("parameters")
+      .at(0)
+      .at("schema");
+}
+
+/// Tries the numbers that differ from a limit in one digit, and their neighbours.
+template <std::uint64_t first, std::uint64_t last>
+void check_key_pattern() {
+  const std::string pattern = key_schema<first, last>().at("pattern");
+  CAPTURE(pattern);
+  regex_t compiled{};
+  REQUIRE(::regcomp(&compiled, pattern.c_str(), REG_EXTENDED | REG_NOSUB) == 0);
+  const auto matches = [&](const std::string& key) { return ::regexec(&compiled, key.c_str(), 0, nullptr, 0) == 0; };
+
+  std::uint64_t power = 1;
+  for (int digit = 0; digit < 20; ++digit) {
+    for (const std::uint64_t base : {std::uint64_t{0}, first, last})
+      for (const std::uint64_t key : {base, base - power, base + power, base + power - 1, base - base % power - 1})
+        CHECK_MESSAGE(matches(std::to_string(key)) == (first <= key && key <= last), key);
+    power *= 10;
+  }
+  CHECK_FALSE(matches("18446744073709551616"));
+  ::regfree(&compiled);
+}
+
+TEST_CASE("OpenAPI states the range of integer keys") {
+  CHECK(json_text(key_schema<1, 9>()) == R"({"format":"int64","maximum":9,"minimum":1,"type":"integer"})");
+  check_key_pattern<0, UINT64_MAX>();
+  check_key_pattern<1'000'000'000'042, 9'000'001'000'000'000'000>();
+  check_key_pattern<UINT64_MAX, UINT64_MAX>();
 }
 
 TEST_CASE_FIXTURE(HttpFixture, "a configured origin gets CORS headers") {

@@ -5,7 +5,9 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include <algorithm>
 #include <cctype>
+#include <cstdint>
 #include <string>
 #include <vector>
 
@@ -179,13 +181,45 @@ Json tagged_schema(const std::string& name) {
           {"properties", {{"type", {{"type", "string"}, {"const", name}}}, {"body", fbs::schema_reference(name)}}}};
 }
 
+/// Returns a regular expression for the decimal numbers from `first` to `last`. Each of its alternatives covers the
+/// largest aligned block of numbers that starts at the first one left.
+std::string decimal_range_pattern(std::uint64_t first, std::uint64_t last) {
+  std::vector<std::string> blocks;
+  for (std::uint64_t at = first;;) {
+    std::uint64_t step = 1;
+    int free_digits = 0;
+    while (step <= (last - at) / 10 && at % (step * 10) == 0) {
+      step *= 10;
+      ++free_digits;
+    }
+
+    const std::uint64_t digit = at / step % 10;
+    const std::uint64_t later_steps = std::min(9 - digit, (last - at - (step - 1)) / step);
+    const std::string prefix = at / step < 10 ? "" : std::to_string(at / step / 10);
+    std::string block = fmt::format("{}[{}-{}]", prefix, digit, digit + later_steps);
+    if (free_digits != 0) block += fmt::format("[0-9]{{{}}}", free_digits);
+    if (at == 0 && free_digits != 0) blocks.push_back(fmt::format("[0-9]{{1,{}}}", free_digits));
+    blocks.push_back(block);
+
+    const std::uint64_t block_last = at + later_steps * step + (step - 1);
+    if (block_last == last) return fmt::format("^0*({})$", join(blocks, "|"));
+    at = block_last + 1;
+  }
+}
+
+/// An integer is a string if JavaScript would round it, so only a pattern can state its range.
+Json key_schema(const KeyRule& keys) {
+  constexpr std::uint64_t max_safe_integer = (std::uint64_t{1} << 53U) - 1;
+  if (keys.kind == KeyRule::Kind::string) return {{"type", "string"}, {"minLength", 1}, {"maxLength", keys.max_bytes}};
+  if (keys.kind == KeyRule::Kind::uuid) return {{"type", "string"}, {"format", "uuid"}};
+  if (keys.last <= max_safe_integer)
+    return {{"type", "integer"}, {"format", "int64"}, {"minimum", keys.first}, {"maximum", keys.last}};
+  return {{"type", "string"}, {"format", "uint64"}, {"pattern", decimal_range_pattern(keys.first, keys.last)}};
+}
+
 Json operation(const ActorType& actor, std::string_view verb, std::string_view name, Access access,
                std::initializer_list<std::string> parameters) {
   constexpr std::string_view access_names[] = {"none", "services", "owner", "users"};
-  Json key{{"type", "string"}};
-  if (actor.keys.is_integer()) key.update({{"format", "uint64"}, {"pattern", "^[0-9]+$"}});
-  if (actor.keys.kind == KeyRule::Kind::string) key.update({{"minLength", 1}, {"maxLength", actor.keys.max_bytes}});
-  if (actor.keys.kind == KeyRule::Kind::uuid) key["format"] = "uuid";
   Json made{{"operationId", fmt::format("{}-{}-{}", verb, escape_segment(actor.name), name)},
             {"summary", std::string(name)},
             {"description", fmt::format("Open to {}. Any other client gets status 403.", access_text(access))},
@@ -196,7 +230,7 @@ Json operation(const ActorType& actor, std::string_view verb, std::string_view n
                                 {"in", "path"},
                                 {"required", true},
                                 {"description", fmt::format("The actor's key: {}.", actor.keys.describe())},
-                                {"schema", key}});
+                                {"schema", key_schema(actor.keys)}});
   for (const std::string& parameter : parameters) made["parameters"].push_back(component("parameters/" + parameter));
   made["parameters"].push_back(component("parameters/cluster"));
   return made;

@@ -10,6 +10,7 @@
 #include <boost/version.hpp>
 
 #include "base/error.hpp"
+#include "protocols/http/authority.hpp"
 
 namespace lockstep::http {
 
@@ -37,6 +38,20 @@ class RequestParser::Beast final : public beast::http::basic_parser<true> {
                     "Transfer-Encoding");
     if (!request_.is_http_1_0 && !request_.has(Header::host))
       return reject(problems::invalid_header, "an HTTP/1.1 request must have a Host header", "Host");
+    if (request_.has(Header::host) && !is_authority(request_[Header::host]))
+      return reject(problems::invalid_header, "the Host header must have the form HOST or HOST:PORT", "Host");
+    return {};
+  }
+  /// Replaces a URL in the request line by its path, and the Host header by its authority.
+  [[nodiscard]] Checked<void> convert_absolute_target() {
+    if (request_.target.starts_with('/')) return {};
+    const auto url = split_absolute_target(request_.target);
+    if (!url) return {};
+    if (!is_authority(url->authority))
+      return reject(problems::malformed, "the URL in the request line must have the authority HOST or HOST:PORT");
+
+    request_.target = url->path;
+    request_.headers[static_cast<std::size_t>(Header::host)] = url->authority;
     return {};
   }
   /// Returns the body size that the header or the chunk headers have announced so far.
@@ -116,7 +131,10 @@ Checked<std::size_t> RequestParser::parse(std::string_view input) {
       return reject(problems::too_large, fmt::format("the request's body exceeds {} bytes", max_body_bytes_));
     if (code == error::need_more) break;
     if (code) return reject(problems::malformed, "the request is not valid HTTP/1.1: " + code.message());
-    if (in_header && beast_->is_header_done()) LOCKSTEP_TRY(beast_->check_header());
+    if (in_header && beast_->is_header_done()) {
+      LOCKSTEP_TRY(beast_->check_header());
+      LOCKSTEP_TRY(beast_->convert_absolute_target());
+    }
   }
   return beast_->is_done() ? parsed_bytes_ : 0;
 }

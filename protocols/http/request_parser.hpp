@@ -45,7 +45,7 @@ struct Request {
   bool keeps_alive = false;
   bool expects_continue = false;  ///< The client waits for "100 Continue" before it sends the body.
   std::uint32_t present = 0;      ///< Bit n is set if the request contains Header n.
-  std::string target;
+  std::string target;  ///< The path and the query. The authority of a URL in the request line replaces Header::host.
   std::array<std::string, header_names.size()> headers;
   std::string body;
 

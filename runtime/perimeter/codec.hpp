@@ -128,7 +128,8 @@ struct CodecContext {
   PerimeterMetrics& metrics;
   const CodecLimits& limits;
   RateLimiter& rates;
-  Codec& native;  ///< Another codec may hand a connection over to this one.
+  Codec& native;   ///< Another codec may hand a connection over to this one.
+  const Now& now;  ///< The time of the current poll.
 };
 
 /// Why the node cannot go on serving a connection.

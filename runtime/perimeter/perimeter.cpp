@@ -33,8 +33,8 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
       subscriptions_(application, intake_, shares_, metrics_, budget_, options.max_subscriptions),
       rates_(options.rates, now_),
-      context_{application,    network_, authenticator_, intake_, outbox_,
-               subscriptions_, metrics_, options_.codec, rates_,  native_},
+      context_{application, network_,       authenticator_, intake_, outbox_, subscriptions_,
+               metrics_,    options_.codec, rates_,         native_, now_},
       native_(context_, options.schema_id, options.draw_secret != nullptr ? options.draw_secret : secure_random) {}
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, std::unique_ptr<Codec> codec) {

@@ -244,6 +244,28 @@ TEST_CASE("the admin server rejects invalid and oversized requests") {
   CHECK(reply_to("HEAD /status HTTP/1.0\r\n\r\n").ends_with("\r\n\r\n"));
 }
 
+TEST_CASE("the admin server checks the authority of a request, and dates its response") {
+  const auto server = echo_server();
+  const std::pair<std::string, std::string> statuses[] = {
+      {"/status HTTP/1.1\r\nHost: [::1]:9000", "200"},
+      {"/status HTTP/1.1", "400"},
+      {"/status HTTP/1.1\r\nHost:", "400"},
+      {"/status HTTP/1.1\r\nHost: localhost:x", "400"},
+      {"/status HTTP/1.1\r\nHost: localhost\r\nHost: evil", "400"},
+      {"http://localhost:9000/status HTTP/1.1\r\nHost: evil", "200"},
+      {"http://evil/status HTTP/1.1\r\nHost: localhost", "403"},
+      {"http://localhost@evil/status HTTP/1.1\r\nHost: localhost", "400"}};
+  for (const auto& [request, status] : statuses) {
+    const Descriptor client(idle_client(server->endpoint(), "GET " + request + "\r\n\r\n"));
+    std::string reply(1024, '\0');
+    REQUIRE(::recv(client.get(), reply.data(), reply.size(), MSG_WAITALL) > 0);
+
+    CAPTURE(request);
+    CHECK(reply.starts_with("HTTP/1.1 " + status));
+    CHECK(reply.contains("\r\nDate: "));
+  }
+}
+
 TEST_CASE("the admin client escapes its request and receives a large response") {
   CHECK(admin_post(echo_server()->endpoint(), "/cluster/add?a=[::1]:7 +\r\n", patience_ms).value_or("") ==
         "add,a=[::1]:7 +\r\n");

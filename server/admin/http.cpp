@@ -29,6 +29,8 @@
 #include "base/connection_slots.hpp"
 #include "base/host_limits.hpp"
 #include "clients/cpp/socket.hpp"
+#include "protocols/http/authority.hpp"
+#include "protocols/http/date_header.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/membership_proof.hpp"
 #include "server/config/config.hpp"
@@ -229,6 +231,22 @@ Result<client::ClientSocket> connect_unless_stopped(const io::Endpoint& to, clie
   return fail(ErrorCode::incomplete, "the node is stopping");
 }
 
+/// Checks the Host header. Replaces a URL in the request line by its path, and that header by its authority.
+HttpOutcome resolve_authority(beast::http::request<beast::http::string_body>& message) {
+  using beast::http::field;
+  const std::size_t hosts = message.count(field::host);
+  const bool has_valid_host =
+      hosts == 0 ? message.version() == 10 : hosts == 1 && http::is_authority(view_of(message[field::host]));
+  const auto url = http::split_absolute_target(view_of(message.target()));
+  if (!has_valid_host || (url && !http::is_authority(url->authority)))
+    return std::unexpected(HttpFailure{"the request does not name one valid host", 400});
+  if (!url) return {};
+
+  message.target(url->path);
+  message.set(field::host, url->authority);
+  return {};
+}
+
 HttpRequest decode_request(const beast::http::request<beast::http::string_body>& message) {
   using beast::http::field;
   std::string_view query = view_of(message.target());
@@ -251,6 +269,8 @@ std::string response_header(const HttpResponse& response) {
       "X-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n",
       response.status, view_of(beast::http::obsolete_reason(beast::http::int_to_status(response.status))),
       response.content_type, response.body.size(), response.keeps_connection ? "keep-alive" : "close");
+  const std::chrono::nanoseconds unix_time = std::chrono::system_clock::now().time_since_epoch();
+  header += http::DateHeader().line_at(unix_time.count());
   if (response.location != nullptr) header += fmt::format("Location: {}\r\n", response.location);
   if (response.status == 401) header += "WWW-Authenticate: Bearer\r\n";
   return header + "\r\n";
@@ -339,6 +359,7 @@ class HttpServer::Connection {
   HttpOutcome serve(bool is_first_request = true) {
     HttpStream<true> stream(socket_, deadline_);
     HttpOutcome received = stream.read_header();
+    if (received) received = resolve_authority(stream.message());
     if (received && beast::iequals(stream.message()[beast::http::field::expect], "100-continue"))
       LOCKSTEP_TRY(stream.write("HTTP/1.1 100 Continue\r\n\r\n"));
     if (received) received = stream.read();

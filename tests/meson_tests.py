@@ -44,6 +44,7 @@ NEEDS = {
     ),
     "cmake make": "sdk",
     "console": f"console samples tutorial {CONDITION_ROLES}",
+    "deb": "package",
     "e2fsprogs": "health power_cut",
     "ffi": "go_and_java",
     "gdb": "corpus debugging_guide gdb launcher readme sdk transactions",

@@ -37,7 +37,7 @@ NEEDED_BY = {
     "end-to-end-rest": f"{END_TO_END} deploy/* tests/divergence/* tests/explore/* bench/large/*",
     "asan": f"{NODE} {TEST_MAIN} clients/cpp/* tools/load/* tests/fuzz/*",
     "campaigns": f"{END_TO_END} {SIMULATIONS} tests/campaigns/* tests/explore/* tests/faults/* tests/samples/* "
-    "bench/cluster/* bench/support/*.py",
+    "bench/cluster/* bench/support/*.py deploy/debian/*",
     "asan-rest": f"{LIBRARY} {SIMULATIONS} tools/*_test.cpp examples/*_test.cpp",
     "tsan": f"{BUILD} runtime/* server/* clients/cpp/* tools/load/*",
     "compilers": f"{SDK} runtime/executor/* tests/determinism/* !*_test.cpp",

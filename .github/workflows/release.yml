@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Builds the Debian packages, and an image of the project template on Debian 13. It attaches the packages to the tag's
-# release, which it creates as a draft if there is none. It stores the images as artifacts.
+# Builds the Debian packages, and an image of the project template on Debian 13. It attaches the packages, their lists of
+# components and the checksums to the tag's release, which it creates as a draft if there is none. It stores the images as artifacts.
 name: Release
 
 on:
@@ -55,7 +55,7 @@ jobs:
         with:
           name: debian-${{ matrix.debian }}
           path: |
-            build/package/*.deb
+            build/package/
             image.tar
           if-no-files-found: error
 
@@ -72,4 +72,8 @@ jobs:
       - uses: actions/download-artifact@v4
       - run: |
           gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes 'See CHANGELOG.md.'
-          gh release upload "$GITHUB_REF_NAME" --clobber debian-*/build/package/*.deb
+          mkdir files
+          cp debian-*/build/package/lockstep_* files
+          cat debian-*/build/package/SHA256SUMS >files/SHA256SUMS
+          env -C files sha256sum --check --strict SHA256SUMS
+          gh release upload "$GITHUB_REF_NAME" --clobber files/*

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # usage: build.sh BUILD OUTPUT
 # Implements ./dev package. Packs what `meson install` installs from the directory BUILD, and prints the package's path.
+# It checks the package with lintian, and writes the list of components and SHA256SUMS beside it.
 # The dependencies are those of the running Debian release, so the package installs only on that release.
 set -euo pipefail
 umask 022
@@ -25,6 +26,7 @@ tool=$(find stage -path '*/bin/lockstep')
 mv "${tool%/bin/lockstep}" $root/usr
 pc=$root/usr/lib/pkgconfig/lockstep.pc
 sed -i 's|^prefix=.*|prefix=/usr|' $root/usr/lib/pkgconfig/*.pc
+sed -i "s| -L/usr/lib/$(dpkg-architecture -q DEB_HOST_MULTIARCH)||" $pc  # The linker searches that directory anyway.
 strip --remove-section=.comment --remove-section=.note $root/usr/bin/lockstep
 client=$root/usr/lib/liblockstep_client.so.0
 strip --strip-unneeded --remove-section=.comment --remove-section=.note $client
@@ -51,7 +53,7 @@ cp $root/usr/share/licenses/lockstep/NOTICE $doc/copyright
 install -D -m 644 "$here/lintian-overrides" $root/usr/share/lintian/overrides/lockstep
 gzip -9n <debian/changelog >$doc/changelog.gz
 gzip -9n <"$here/../../CHANGELOG.md" >$doc/NEWS.gz
-gzip -9n <"$here/lockstep.1" >$root/usr/share/man/man1/lockstep.1.gz
+for page in lockstep.1 lockstep-flatc.1; do gzip -9n <"$here/$page" >$root/usr/share/man/man1/$page.gz; done
 
 # An application links each library that lockstep.pc requires, so it needs the packages that own their .pc files.
 owners=()
@@ -68,4 +70,9 @@ dpkg-gencontrol -P$root "-Vpkgconfig:Depends=$(IFS=,; echo "${owners[*]}")"
 
 package=$output/lockstep_${version}_$(dpkg --print-architecture).deb
 dpkg-deb --root-owner-group -Zxz -z2 --build $root "$package" >/dev/null
+lintian --fail-on error --allow-root "$package" >&2 || die "lintian has found errors in $package; see its output above"
+
+components=${package%.deb}.cdx.json
+python3 -B "$here/components.py" "$package" >"$components"
+(cd "$output" && sha256sum "${package##*/}" "${components##*/}" >SHA256SUMS)
 echo "$package"

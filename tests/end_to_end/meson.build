@@ -115,6 +115,7 @@ end_to_end = {
   'tools/journal_tools': [bank, lockstep],
   'tools/lint': [inspected, bank, kv, matching_engine],
   'tools/output': [bank, kv, lockstep],
+  'tools/package': [sdk],
   'tools/partial_reads': [wallets, lockstep],
   'tools/serve_and_bench': [bank],
   'tools/shadow': [ledgers],
@@ -128,7 +129,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['abort_at_scale', 'client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+campaigns = ['abort_at_scale', 'client_packages', 'earlier_version', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'package', 'samples']
 # .ci/run has the folders cluster and storage, and these quick tests of the other folders.
 quick_tests = ['access', 'authentication', 'checked_replay', 'client_commands', 'client_limits', 'dev', 'file_modes',
   'hosted_book', 'http_gateway', 'ipc',

@@ -4,7 +4,8 @@ project('lockstep', 'cpp',
   version: '0.6.0',
   license: 'Apache-2.0',
   meson_version: '>=1.0.1',
-  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'pkgconfig.relocatable=true',
+  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'b_pie=true',
+    'pkgconfig.relocatable=true',
     'libdir=lib'])  # Meson may otherwise choose lib64, which CMake does not search on Debian.
 
 cpp = meson.get_compiler('cpp')
@@ -20,9 +21,20 @@ if get_option('warning_level') != '0'
 endif
 # g++ would clear the small structs of each message with `rep stos`, which is slower than a call to memset.
 add_project_arguments(cpp.get_supported_arguments('-mmemset-strategy=libcall:-1:noalign'), language: 'cpp')
+
+# Debian's hardening options; see dpkg-buildflags(1). libraft's build file and the project template repeat them.
+add_project_arguments(cpp.get_supported_arguments('-fstack-protector-strong', '-fstack-clash-protection',
+  host_machine.cpu_family() == 'aarch64' ? '-mbranch-protection=standard' : '-fcf-protection'),
+  '-Wformat', '-Werror=format-security', language: 'cpp')
+# The level is 2, or 0 in a target without optimisation, for which glibc would warn. Ubuntu and conda set their own
+# level. The fortified functions would bypass the checks of a sanitizer.
+if get_option('b_sanitize') == 'none' and cpp.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
+  add_project_arguments('-D_FORTIFY_SOURCE=(2*__OPTIMIZE__)', language: 'cpp')
+endif
 # A node identifies its executable by the GNU build ID, which not every toolchain adds by default.
-build_id_arg = '-Wl,--build-id'
-add_project_link_arguments(build_id_arg, language: 'cpp')
+# Applications are linked with these options too.
+public_link_args = ['-Wl,--build-id', '-Wl,-z,relro', '-Wl,-z,now']
+add_project_link_arguments(public_link_args, language: 'cpp')
 
 # __FILE__ is relative to the repository root, so that installed programs do not name the build directory.
 source_from_build = run_command('realpath', '--relative-to', meson.global_build_root(), meson.project_source_root(),

@@ -6,7 +6,10 @@ consensus_sources = files(
 )
 consensus_sources += files('raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
 consensus_deps = [base_dep, raft_dep]
-consensus_lib = static_library('lockstep_consensus', consensus_sources, dependencies: [consensus_deps, pch_dep])
+# The engine parses no input, and makes many short calls for each batch. So only its functions with a character array
+# have a stack canary. The precompiled header requires the usual option.
+consensus_lib = static_library('lockstep_consensus', consensus_sources, dependencies: consensus_deps,
+  cpp_args: ['-fstack-protector', '-fno-plt'])
 consensus_dep = declare_dependency(link_with: consensus_lib, dependencies: consensus_deps)
 
 consensus_tests = files(

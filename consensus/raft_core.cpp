@@ -148,7 +148,8 @@ Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& up
   return finish(update);
 }
 
-[[gnu::flatten]] Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& update) {
+[[gnu::flatten, gnu::no_stack_protector]] Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket,
+                                                                           Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_TRY(raft_.persisted(ticket, update));
   LOCKSTEP_TRY(receiver_.start_deferred_election(update));
@@ -172,8 +173,9 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   return finish(update);
 }
 
-[[gnu::flatten]] Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches,
-                                                Update& update) {
+[[gnu::flatten, gnu::no_stack_protector]] Result<Index> RaftCore::submit(std::uint64_t now_ms,
+                                                                         std::span<const Descriptor> batches,
+                                                                         Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_ASSERT(!batches.empty(), "submit() requires at least one batch");
   auto first = LOCKSTEP_TRY(raft_.append_batches(batches, update));

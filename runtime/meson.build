@@ -181,7 +181,7 @@ runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
   dependencies: [runtime_deps, pch_dep], build_by_default: false)
 execution_lib = static_library('lockstep_execution', execution_sources, dependencies: [runtime_deps, pch_dep],
-  cpp_args: [runtime_args, cpp.get_supported_arguments('-fno-plt', '-Wno-subobject-linkage')],
+  cpp_args: [runtime_args, cpp.get_supported_arguments('-Wno-subobject-linkage')],
   override_options: ['unity=on', 'unity_size=100'], build_by_default: false)
 runtime_cold_lib = static_library('lockstep_runtime_cold', runtime_cold_sources, dependencies: [runtime_deps, cold_pch_dep],
   override_options: cold_code, build_by_default: false)

@@ -39,7 +39,7 @@ class alignas(8) String {
   [[nodiscard]] String clone() const { return String(view()); }
 
   /// Returns the bytes, without a terminating zero. Modifying or moving the string invalidates the result.
-  [[nodiscard]] std::string_view view() const { return {chars(), size_}; }
+  [[nodiscard, gnu::no_stack_protector]] std::string_view view() const { return {chars(), size_}; }
   operator std::string_view() const { return view(); }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }

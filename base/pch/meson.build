@@ -35,7 +35,8 @@ endif
 # compiles it and the other targets include the result. A target that uses NAME_dep must have the options of NAME, or
 # g++ rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
 headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'tool_pch': tool_code}
-header_args = {'pch': [], 'actor_pch': own_actor_args, 'cold_pch': cold_args, 'tool_pch': tool_args}
+# A program binds all symbols when it starts, so hot code can call the C library without the jump through the PLT.
+header_args = {'pch': ['-fno-plt'], 'actor_pch': own_actor_args, 'cold_pch': cold_args, 'tool_pch': tool_args}
 if get_option('precompiled') and (get_option('b_staticpic') or not get_option('b_pch'))
   error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
 endif

@@ -95,7 +95,7 @@ LIMITS = [
     ("refused-call", 1.3, "call"),
     ("hosted", 3_100, None),
     ("top-ten", 50_000, None),
-    ("leader-lone", 22_000, None),
+    ("leader-lone", 22_400, None),
     ("wallets-follower", 2_600, None),
     ("ledger", 3_000, None),
     ("tpcc", 32_000, None),

@@ -233,7 +233,7 @@ void JournalWriter::submit_control(BlockType type, std::span<const std::byte> pa
   submit(header, {.payload = payload});
 }
 
-void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
+[[gnu::no_stack_protector]] void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
   const BatchHeader& logical = *batch.header;
   BlockHeader header = batch_block(logical);
   header.term = term;
@@ -251,7 +251,7 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
 }
 
 /// Writes a block. `content` has a header only if it is a batch. Returns false if that batch does not match its digest.
-bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
+[[gnu::no_stack_protector]] bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   LOCKSTEP_ASSERT(slot_free(), "at most max_inflight blocks may be in flight");
   const std::span<const std::byte> payload = content.payload;
   const JournalPosition end = holds_batches(header.type) ? position_after(batch_header_of(header)) : position_;
@@ -318,7 +318,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   return true;
 }
 
-int JournalWriter::poll(std::int64_t now_ns) {
+[[gnu::no_stack_protector]] int JournalWriter::poll(std::int64_t now_ns) {
   int done = reap(now_ns);
   if (failure_) return done;
   if (truncate_target_) done += advance_truncation();
@@ -374,8 +374,8 @@ int JournalWriter::advance_tasks() {
   return 1;
 }
 
-[[gnu::noinline]] void JournalWriter::finish_operations(std::span<const DiskCompletion> completions,
-                                                        std::int64_t now_ns) {
+[[gnu::noinline, gnu::no_stack_protector]] void JournalWriter::finish_operations(
+    std::span<const DiskCompletion> completions, std::int64_t now_ns) {
   for (const DiskCompletion& completion : completions) {
     --outstanding_;
     if (completion.token < slots_.size()) {

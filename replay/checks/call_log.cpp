@@ -42,6 +42,8 @@ constexpr LoggedFunction logged_functions[] = {
     {CallKind::environment, "secure_getenv"},
     {CallKind::environment, "setenv"},
     {CallKind::environment, "unsetenv"},
+    {CallKind::file, "__open_2", "open"},  // _FORTIFY_SOURCE calls these two if the flags are not constant.
+    {CallKind::file, "__open64_2", "open"},
     {CallKind::file, "fopen"},
     {CallKind::file, "fopen64", "fopen"},
     {CallKind::file, "open"},

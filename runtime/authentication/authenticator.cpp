@@ -133,7 +133,7 @@ bool Authenticator::is_revoked(const ClientIdentity& client) const {
   return client.is_authenticated_ && find(client.credential_) != client.principal_;
 }
 
-bool Authenticator::follow_credentials() {
+[[gnu::no_stack_protector]] bool Authenticator::follow_credentials() {
   if (access_ == nullptr || access_->is_current(table_.get())) return false;
   table_ = access_->table();
   // Certificate requests are never turned off again, even if the file no longer lists any certificate. Otherwise a

@@ -84,7 +84,7 @@ inline bool AppendSender::starts_elsewhere(Stream& stream, const AppendRequest& 
   return stream;
 }
 
-int AppendSender::poll(Index log_end) {
+[[gnu::no_stack_protector]] int AppendSender::poll(Index log_end) {
   log_end_ = log_end;
   has_more_ = false;
   has_unsent_ = false;
@@ -160,7 +160,7 @@ bool AppendSender::needs_heartbeat(const Stream& stream) const {
 }
 
 /// Returns false if a batch has to be read from the journal first, or if the engine's log no longer has it.
-bool AppendSender::has_batch(Stream& stream, Index index) {
+[[gnu::no_stack_protector]] bool AppendSender::has_batch(Stream& stream, Index index) {
   const consensus::Entry* const entry = context_.engine.entry(index);
   return entry != nullptr && (is_in_pool(index) || find(stream, index, *entry));
 }

@@ -222,7 +222,7 @@ bool LogAppender::run(VoteAction& action) {
   return vote_of(context_.writer.hard_state()) == action.vote;
 }
 
-bool LogAppender::run(AppendAction& action) {
+[[gnu::no_stack_protector]] bool LogAppender::run(AppendAction& action) {
   if (action.append.first_index > context_.writer.appended_index()) action.conflicts_truncated = true;
   if (!action.conflicts_truncated && !truncate_conflicts(action)) return false;
 
@@ -283,7 +283,7 @@ JournalPosition LogAppender::position_following(consensus::Index index) const {
 
 /// Adds the batch of one Raft entry to the in-memory log (the batch pool). If the pool is full, a new leader's no-op
 /// entry is kept in a separate queue (NoOpQueue) instead. Returns false if the caller must retry later.
-bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
+[[gnu::no_stack_protector]] bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= log_end().index) return true;
   if (!action.batches.empty()) return place_batch(action.batches[entry]);
@@ -365,7 +365,7 @@ void LogAppender::check_promise(const consensus::Message& message) const {
   }
 }
 
-consensus::Index LogAppender::sendable_end() const {
+[[gnu::no_stack_protector]] consensus::Index LogAppender::sendable_end() const {
   consensus::Index end = log_end().index;
   if (sync_before_sending_ > context_.writer.durable_index()) end = std::min(end, sync_before_sending_ - 1);
   for (const Action& each : actions_) {

@@ -49,7 +49,7 @@ std::optional<BatchView> NoOpQueue::find(consensus::Index index) const {
   return no_ops_[index - no_ops_.front().header.index].view();
 }
 
-std::optional<JournalPosition> NoOpQueue::end() const {
+[[gnu::no_stack_protector]] std::optional<JournalPosition> NoOpQueue::end() const {
   return no_ops_.empty() ? std::nullopt : std::optional(position_after(no_ops_.back().header));
 }
 

@@ -116,7 +116,7 @@ inline bool Replicator::has_input() {
 }
 
 /// Takes input from the journal, the peers and the clock, runs the engine's actions, commits, and then sends.
-[[gnu::noinline]] int Replicator::run_duty_cycle(const Now& now, bool polls_journal) {
+[[gnu::noinline, gnu::no_stack_protector]] int Replicator::run_duty_cycle(const Now& now, bool polls_journal) {
   const std::uint64_t changes_before = gate_.changes();
   int done = polls_journal ? poll_journal(now) : 0;
   if (context_.state.is_working()) done += submit_and_report();
@@ -202,7 +202,7 @@ inline bool Replicator::awaits_followers(const Now& now) const {
   return appender_.has_unsubmitted() ? submit_to_engine() : 0;
 }
 
-[[gnu::noinline, gnu::flatten]] int Replicator::submit_to_engine() {
+[[gnu::noinline, gnu::flatten, gnu::no_stack_protector]] int Replicator::submit_to_engine() {
   const std::span<const consensus::Descriptor> descriptors = appender_.take_sealed();
   const auto first = context_.engine.submit(context_.state.now_ms(), descriptors, update_);
   LOCKSTEP_ASSERT(!first || *first + descriptors.size() == context_.pool.sealed() + 1,
@@ -476,7 +476,7 @@ void Replicator::apply_update() {
     LOCKSTEP_CROSS_CHECK(is_on_quorum(status.commit_index), "a quorum must store a batch before it commits");
 }
 
-bool Replicator::is_on_quorum(consensus::Index index) const {
+[[gnu::no_stack_protector]] bool Replicator::is_on_quorum(consensus::Index index) const {
   const consensus::Membership& members = context_.engine.membership();
   std::size_t missing = consensus::voter_count(members) / 2 + 1;
 

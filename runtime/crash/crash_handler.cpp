@@ -33,6 +33,10 @@
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/source_finder.hpp"
 
+// The fortified siglongjmp() aborts if the target is below the stack pointer, unless the thread is on its signal stack.
+// A handler may run a fiber on a stack of its own, so the addresses of one member would then turn a trap into a crash.
+extern "C" [[noreturn]] void unchecked_siglongjmp(sigjmp_buf target, int value) noexcept asm("siglongjmp");
+
 namespace lockstep {
 
 /// Lets a thread handle its own stack overflow. Provides a separate stack for signal handlers, and makes the last 64
@@ -169,7 +173,7 @@ void prepare_jump() {
   if (detail::pending_trap() == TrapKind::refused) detail::clear_trap();
   detail::note_trap(kind, what);
   prepare_jump();
-  siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
+  unchecked_siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
 }
 
 /// Returns true if the handler can be undone, and a restart would lose the state.
@@ -253,7 +257,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   active_crash_context = nullptr;
   std::atomic_signal_fence(std::memory_order_seq_cst);
   is_handling_signal = false;
-  siglongjmp(*context.recovery, 1);
+  unchecked_siglongjmp(*context.recovery, 1);
 }
 
 /// Returns false if a timeout signal should be ignored, because the slow handler has since finished or is in an
@@ -370,7 +374,7 @@ void on_crash_signal(int signal, siginfo_t* info, void* registers) {
   if (signal == timeout_signal) {
     if (context == nullptr || is_handling_signal || !should_time_out(*context)) return;
   } else {
-    if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
+    if (nested_fault != nullptr) unchecked_siglongjmp(*nested_fault, 1);
     if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers))) {
       return_from_null_call(*static_cast<ucontext_t*>(registers));
       jump_to_landing(TrapKind::null_pointer, "");
@@ -557,7 +561,7 @@ void end_after_crash(int signal) {
   abort_process();
 }
 
-PreparedThread prepare_thread_for_crashes() {
+[[gnu::no_stack_protector]] PreparedThread prepare_thread_for_crashes() {
   if (!has_crash_handler.load(std::memory_order_relaxed)) return {};
   thread_local SignalStack stack;
   thread_local const PreparedThread thread = [] {

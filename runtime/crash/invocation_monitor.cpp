@@ -186,7 +186,7 @@ void InvocationMonitor::charge_query(const Delivery& query, const Handler& handl
 }
 
 /// Runs a query handler. Returns false if it was abandoned, in which case the signal handler jumps back here.
-bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
+[[gnu::no_stack_protector]] bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
   enter_thread();
   marker_.limit.store(limit, std::memory_order_relaxed);
   sigjmp_buf recovery;

@@ -277,7 +277,8 @@ bool names_host_function(std::string_view text) {
 bool SourceFrame::is_library() const {
   static constexpr std::array prefixes{"std::", "__", "fmt::", "flatbuffers::", "lockstep::"};
   const std::string name = qualified_name(function);
-  return file.starts_with("/usr/include/") || file.starts_with("/usr/lib/") ||
+  // The headers of a sysroot are below another directory. Their fortified functions have plain names, such as memcpy.
+  return file.contains("/usr/include/") || file.starts_with("/usr/lib/") ||
          std::ranges::any_of(prefixes, [&](const char* prefix) { return name.starts_with(prefix); });
 }
 

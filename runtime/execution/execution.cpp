@@ -44,7 +44,7 @@ inline bool ExecutorAgent::waits_for_snapshot() const {
   return !executor_.is_in_batch() && capture_ != nullptr && capture_->is_behind();
 }
 
-[[gnu::flatten]] int ExecutorAgent::do_work(const Now& now) {
+[[gnu::flatten, gnu::no_stack_protector]] int ExecutorAgent::do_work(const Now& now) {
   const std::uint64_t before = executor_.progress();
   int done = 0;
   if (directory_ == nullptr) {

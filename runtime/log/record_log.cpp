@@ -257,7 +257,7 @@ void RecordLog::fail_with(const char* operation, int error) {
   writer_->finish();
   const std::uint64_t end = writer_->written_end();
   // Cut the file at the first unwritten byte, so that it has no holes. Ignore errors: a device cannot be truncated.
-  (void)::ftruncate(file_.get(), static_cast<off_t>(end));
+  [[maybe_unused]] const int truncated = ::ftruncate(file_.get(), static_cast<off_t>(end));
   Error failure = system_error(operation, options_.path, error);
   failure.message += fmt::format(" (logging has stopped; only the first {} appended bytes were written)", end - start_);
   log(LogLevel::error, "log", "{}", failure.message);

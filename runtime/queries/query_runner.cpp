@@ -19,7 +19,7 @@ QueryRunner::QueryRunner(const Application& application, const HashSecret& hash_
   static_cast<void>(empty_actor_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
 }
 
-const EffectHeader& QueryRunner::reply(const Delivery& query) {
+[[gnu::no_stack_protector]] const EffectHeader& QueryRunner::reply(const Delivery& query) {
   EffectStage& stage = host_.stage();
   stage.begin();
   const Application::Dispatch& dispatch = application_.dispatch(query.target.type, query.message_type);
@@ -61,7 +61,8 @@ TrapKind QueryRunner::inspect(const Actor& actor, const Handler& handler, const 
   return trap;
 }
 
-TrapKind QueryRunner::run(const Actor& actor, const Handler& handler, const Delivery& query) {
+[[gnu::no_stack_protector]] TrapKind QueryRunner::run(const Actor& actor, const Handler& handler,
+                                                      const Delivery& query) {
   InvocationObserver* const observer = host_.invocation_observer();
   if (observer != nullptr) [[unlikely]]
     observer->before({actor, handler, query, InvocationInfo{.kind = InvocationKind::query}});

@@ -112,6 +112,7 @@ end_to_end = {
   'tools/dev': [bank, kv],
   'tools/file_modes': [vault],
   'tools/gdb': [poison, inspected],
+  'tools/hardening': [bank, sdk],
   'tools/journal_tools': [bank, lockstep],
   'tools/lint': [inspected, bank, kv, matching_engine],
   'tools/output': [bank, kv, lockstep],

@@ -9,8 +9,10 @@ here=$(dirname "$0")
 directory=raft-0.22.1
 archive=raft_0.22.1.orig.tar.gz
 hash=7e45b6f24f3671c9bfd5b146814493f87cb2e560712bd469c1f5969a4b94291a
+build_files=$here/../../subprojects/packagefiles/raft
 
-[ ! -e "$1/$directory" ] || exit 0
+# Meson would keep the build files of an earlier checkout.
+[ ! -e "$1/$directory" ] || exec cp -Ru "$build_files/." "$1/$directory"
 cached=$1/packagecache/$archive
 if [ ! -e "$cached" ]; then
   [ "${2:-}" != --offline ] || exit 1
@@ -25,5 +27,5 @@ echo "$hash  $cached" | sha256sum --check --quiet
 work=$(mktemp -d "$1/packagecache/unpack.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 tar -x --no-same-owner -f "$cached" -C "$work"
-cp -R "$here/../../subprojects/packagefiles/raft/." "$work/$directory"
+cp -R "$build_files/." "$work/$directory"
 mv -T "$work/$directory" "$1/$directory"

@@ -8,7 +8,7 @@ flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdo
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, replay_lib],
-    compile_args: public_args + sdk_args, link_args: build_id_arg, sources: link_messages,
+    compile_args: public_args + sdk_args, link_args: public_link_args, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
   subdir_done()
@@ -46,7 +46,7 @@ public_args += ['--config=${libdir}/lockstep/clang.cfg', '--start-no-unused-argu
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
-  libraries: ['-L${libdir}', '-llockstep', toml_link_args, wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg,
+  libraries: ['-L${libdir}', '-llockstep', toml_link_args, wslay_dep.found() ? '-lwslay' : [], '-pthread', public_link_args,
     get_option('b_coverage') ? '-lgcov' : []],
   requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})

@@ -41,9 +41,9 @@ constexpr NameGroup import_groups[] = {
     // Allowed: memory, string and number functions. Some use the locale, which HandlerEnvironment sets to "C".
     {nullptr,
      "operator?new* operator?delete* malloc calloc realloc free aligned_alloc posix_memalign bcmp bsearch "
-     "?(__)?(w)mem@(cpy|pcpy|move|set|cmp|chr|rchr|mem)?(_chk) ?(__)st[rp]?(n)@(len|cmp|casecmp|cpy|cat|dup)?(_chk) "
+     "?(__)?(w)mem@(cpy|pcpy|move|set|cmp|chr|rchr|mem) ?(__)st[rp]?(n)@(len|cmp|casecmp|cpy|cat|dup) "
      "str?(r)chr strstr str?(c)spn strpbrk strtok_r wcslen ?(__isoc23_)strto@(?(u)l?(l)|d|f) ato@(i|l|ll|f) "
-     "?(__)?(v)s?(n)printf?(_chk) *sscanf is@(alnum|alpha|blank|cntrl|?(x)digit|graph|lower|print|punct|space|upper) "
+     "?(__)?(v)s?(n)printf *sscanf is@(alnum|alpha|blank|cntrl|?(x)digit|graph|lower|print|punct|space|upper) "
      "tolower toupper __ctype_* __errno_location ?(l|ll)@(abs|div) hton? ntoh? gmtime_r timegm strftime"},
     // IEEE 754 defines these results exactly. The SDK replaces fmin and fmax, and SourceFile reports the special cases.
     {nullptr,
@@ -154,6 +154,8 @@ bool selects(std::string_view code, const std::string& name, const std::string& 
 const Rule* import_rule(std::string_view symbol) {
   if (symbol.starts_with("typeinfo ")) return nullptr;
   if (symbol == "std::locale::locale(char const*)") return &rules::environment;
+  // With _FORTIFY_SOURCE, a call to NAME becomes one to __NAME_chk.
+  if (symbol.starts_with("__") && symbol.ends_with("_chk")) symbol = symbol.substr(2, symbol.size() - 6);
   return first_match(qualified_name(symbol), import_groups, &rules::unknown_import);
 }
 

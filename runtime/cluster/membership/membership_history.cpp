@@ -17,7 +17,8 @@ MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
   append(stored.first_index, stored.entries);
 }
 
-bool MembershipHistory::append(consensus::Index first_index, std::span<const consensus::Entry> entries) {
+[[gnu::no_stack_protector]] bool MembershipHistory::append(consensus::Index first_index,
+                                                           std::span<const consensus::Entry> entries) {
   bool changed = false;
   // Drop the uncommitted membership changes that the new entries overwrite. A committed change can be overwritten only
   // by an identical entry, so it stays.

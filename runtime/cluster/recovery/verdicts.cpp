@@ -306,7 +306,7 @@ HistoryBreak Verdicts::break_of(const Skip& skip) const {
 
 // Act.
 
-void Verdicts::note_committed(std::uint64_t committed) {
+[[gnu::no_stack_protector]] void Verdicts::note_committed(std::uint64_t committed) {
   for (std::uint64_t index = context_.pool.committed().read() + 1; index <= committed; ++index) {
     const BatchView batch = context_.pool.view(index);
     if (!is_verdict(batch)) [[likely]]

@@ -179,7 +179,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   return connection;
 }
 
-int PeerMesh::poll(const Now& now, PeerHandler& handler) {
+[[gnu::no_stack_protector]] int PeerMesh::poll(const Now& now, PeerHandler& handler) {
   now_ns_ = now.steady_ns;
   const std::span<const io::NetworkEvent> events = events_.empty() ? network_.poll() : std::exchange(events_, {});
   int done = 0;
@@ -278,7 +278,8 @@ void PeerMesh::evict_strangers() {
   if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
 }
 
-[[gnu::noinline]] void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
+[[gnu::noinline, gnu::no_stack_protector]] void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes,
+                                                               PeerHandler& handler) {
   PeerChannel& channel = *connection.channel;
   connection.last_received_ns = now_ns_;
   ++connection.usage.uses;

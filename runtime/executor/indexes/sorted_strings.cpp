@@ -158,7 +158,7 @@ bool SortedStrings::erase(std::string_view text) {
   return true;
 }
 
-std::string_view SortedStrings::next(std::string_view from, bool is_inclusive) const {
+[[gnu::no_stack_protector]] std::string_view SortedStrings::next(std::string_view from, bool is_inclusive) const {
   // The place may be out of date, so check that it holds `from`.
   if (!is_inclusive && recent_page_ != nullptr && recent_index_ + 1 < recent_page_->count() &&
       recent_page_->at(recent_index_) == from) {

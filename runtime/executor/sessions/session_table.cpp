@@ -113,7 +113,7 @@ SessionTable::SessionTable(const Genesis& genesis, SharedReplyStore& shared, std
       sessions_(0, hash_),
       max_queue_capacity_(spare_queue_capacity) {}
 
-void SessionTable::begin_batch(const BatchView& batch) {
+[[gnu::no_stack_protector]] void SessionTable::begin_batch(const BatchView& batch) {
   store_.begin_batch(batch);
   // A shard can remove more keys than the batch adds, but not so many that the batch is delayed for long.
   if (batch.header->first_time_ns > next_expiry_ns_ && !is_quiet(batch))

@@ -97,6 +97,18 @@ def test_a_meson_project_finds_a_prefix_with_a_space(work):
     run("sh", "-c", f"{change_directory} && {configure} && ninja -C build generated.stamp")
 
 
+@pytest.mark.parametrize("system", ["meson", "cmake"])
+def test_a_project_hardens_its_server(work, prefix, system):
+    folder, (change_directory, configure, *_) = new_project(work, prefix, "shop", "--build", system)
+    run("sh", "-c", f"{change_directory} && {configure}")
+
+    commands = json.loads((folder / "build/compile_commands.json").read_text())
+    (command,) = (each["command"] for each in commands if re.search(r"\bshop\.(p|dir)/counter", each["output"]))
+    options = set(command.split())
+    assert {"-fPIE", "-fstack-protector-strong", "-fstack-clash-protection", "-D_FORTIFY_SOURCE=2"} <= options
+    assert {"-fcf-protection", "-mbranch-protection=standard"} & options
+
+
 def test_cmake_project_and_pkg_config_client(work, pkg_config_path):
     prefix = shutil.copytree(sdk_prefix(), work / "my sdk")
     folder, (change_directory, configure, test, compile_server, _) = new_project(
@@ -106,6 +118,7 @@ def test_cmake_project_and_pkg_config_client(work, pkg_config_path):
     run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
     assert not (folder / "build/shop").exists()
     run("sh", "-c", f"{change_directory} && {compile_server}")
+    assert "BIND_NOW" in run("readelf", "--dynamic", folder / "build/shop")
 
     run_page(pkg_config_path, "docs/reference/sdk.md", folder)
     shop, data = str(folder / "build/shop"), str(folder / "data")

@@ -4,7 +4,7 @@
 import json
 import re
 import shutil
-from signal import SIGSEGV
+from signal import SIGABRT, SIGSEGV
 
 import pytest
 
@@ -14,7 +14,7 @@ from programs import root, trapping as builds
 from support import run_json, send_request, serve
 
 faults = ["throw", "throw_int", "std_at", "null", "null_call", "divide", "convert", "assert", "library", "after_catch"]
-faults += ["rethrow", "first_at", "second_at", "swallowed"]
+faults += ["rethrow", "first_at", "second_at", "swallowed", "fiber"]
 traps = [("request", how) for how in faults]
 traps += [(where, how) for where in ("send", "invoked", "hosted", "query") for how in ("std_at", "null")]
 traps += [("send", "refuse"), ("invoked", "recurse"), ("timer", "throw")]
@@ -101,6 +101,21 @@ def test_the_first_line_of_a_crash_report_names_the_line(program, how):
     kit = capture(program, "kit", "request", how, status=-SIGSEGV)
     for report in node.log_text(), trace.stderr, kit.stderr:
         assert named_lines(re.search("crashed the program.*", report)[0]) == [line(how)], report
+
+
+@pytest.mark.parametrize(
+    "how, finding", [("overrun_by_copy", "buffer overflow detected"), ("overrun_by_index", "stack smashing detected")]
+)
+def test_an_overrun_of_the_stack_is_a_crash_and_no_trap(how, finding):
+    with serve(builds[1], "data") as node:
+        command = node.client_command("send", "worker/1", "trapping.Fail")
+        capture(*command, json.dumps({"where": "request", "how": how}), "--timeout-ms", "2000", status=None)
+        node.finish(status=-SIGABRT)
+
+    log = node.log_text()
+    assert finding in log and "crashed the program" in log, log
+    if how == "overrun_by_copy":
+        assert named_lines(log) == [line(how)], log
 
 
 def test_a_halt_and_a_skip_name_the_line_of_their_crash():

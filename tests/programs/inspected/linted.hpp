@@ -11,6 +11,7 @@
 
 #include <cassert>
 #include <cmath>
+#include <cstdio>
 #include <functional>
 #include <iostream>
 #include <map>
@@ -105,6 +106,7 @@ struct Linted {
     fold(std::thread::hardware_concurrency());                          // findings: environment
     std::this_thread::yield();                                          // findings: threads
     std::cerr << x;                                                     // findings: io
+    std::printf("%d", static_cast<int>(x));                             // findings: io
     fold(std::exp(x));                                                  // findings: libm
     fold(std::signbit(x));                                              // findings: float
     fold(std::lround(x));                                               // findings: float

@@ -4,13 +4,17 @@
 /// `trapping kit WHERE HOW` runs one fault in a TestKit.
 
 #include <fmt/format.h>
+#include <ucontext.h>
 
+#include <array>
 #include <cassert>
 #include <cstdint>
+#include <cstring>
 #include <exception>
 #include <lockstep/actor.hpp>
 #include <lockstep/run.hpp>
 #include <lockstep/test_kit.hpp>
+#include <span>
 #include <stdexcept>
 #include <string_view>
 #include <vector>
@@ -40,6 +44,32 @@ void throw_and_catch() {
 [[gnu::noinline]] int recurse(int depth) { return depth < zero ? 0 : recurse(depth + 1) ^ recurse(depth + 2); }  // line: overflow
 // clang-format on
 
+/// Lies in the frame of main(), and so above the stack of each handler.
+std::span<char> fiber_stack;
+
+void fail_on_fiber() {
+  ucontext_t fiber{};
+  getcontext(&fiber);
+  fiber.uc_stack = {.ss_sp = fiber_stack.data(), .ss_flags = 0, .ss_size = fiber_stack.size()};
+  makecontext(&fiber, [] { assert(zero != 0); }, 0);  // line: fiber
+  setcontext(&fiber);
+}
+
+/// Writes past the end of a local array, with a call that glibc can check.
+[[gnu::noinline]] int overrun_by_copy(std::string_view text) {
+  char copy[4] = {};
+  std::memcpy(copy, text.data(), text.size());  // line: overrun_by_copy
+  return copy[zero];
+}
+
+/// Writes past the end of a local array, so that only the stack protector notices.
+[[gnu::noinline]] int overrun_by_index() {
+  char bytes[8] = {};
+  volatile char* const volatile first = bytes;
+  for (int i = 0; i < 16; ++i) first[i] = 1;
+  return bytes[zero];
+}
+
 int fail_in_plain_code(std::string_view how) {
   const std::vector<int> numbers(2);
   const std::size_t past_end = how.size();
@@ -53,6 +83,9 @@ int fail_in_plain_code(std::string_view how) {
   assert(how != "assert");                                                   // line: assert
   if (how == "wild") return *reinterpret_cast<volatile int*>(wild_address);  // line: wild
   if (how == "overflow") return recurse(0);
+  if (how == "overrun_by_copy") return overrun_by_copy(how);
+  if (how == "overrun_by_index") return overrun_by_index();
+  if (how == "fiber") fail_on_fiber();
   if (how == "library") throw_in_library();
 
   if (how == "after_catch") {
@@ -154,6 +187,9 @@ int run_kit(std::string_view where, std::string_view how) {
 }  // namespace trapping
 
 int main(int argc, char** argv) {
+  std::array<char, 256U << 10U> fiber_stack{};
+  trapping::fiber_stack = fiber_stack;
+
   if (argc == 4 && std::string_view(argv[1]) == "kit") return trapping::run_kit(argv[2], argv[3]);
   return lockstep::run<trapping::Worker>(argc, argv);
 }

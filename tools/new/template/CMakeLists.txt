@@ -16,6 +16,11 @@ set(handlers counter.cpp)
 # The optimised server. The target `tests` does not build it.
 add_executable(project-name main.cpp ${handlers})
 target_precompile_headers(project-name PRIVATE pch/sdk.hpp)
+# Debian's hardening options. lockstep adds -z relro and -z now. glibc can fortify only optimised code.
+target_compile_options(project-name PRIVATE -fPIE -fstack-protector-strong -fstack-clash-protection -Werror=format-security
+  "$<IF:$<STREQUAL:${CMAKE_SYSTEM_PROCESSOR},aarch64>,-mbranch-protection=standard,-fcf-protection>"
+  "$<$<CONFIG:Release,RelWithDebInfo,MinSizeRel>:-U_FORTIFY_SOURCE;-D_FORTIFY_SOURCE=2>")
+target_link_options(project-name PRIVATE -pie)
 
 # The tests compile each source once: without optimisation, and with instrumentation that guides `explore`.
 add_compile_options(-O0 -fsanitize-coverage=trace-pc,trace-cmp)

@@ -1,4 +1,4 @@
-project('project-name', 'cpp', default_options: ['buildtype=debugoptimized', 'warning_level=2'])
+project('project-name', 'cpp', default_options: ['buildtype=debugoptimized', 'warning_level=2', 'b_pie=true'])
 
 # Uses an installed lockstep, or else the sources in subprojects/lockstep.
 lockstep = dependency('lockstep')
@@ -16,8 +16,15 @@ common = declare_dependency(sources: generated, dependencies: lockstep, compile_
 
 handlers = files('counter.cpp')
 
+# Debian's hardening options. lockstep adds those of the linker. glibc can fortify only optimised code.
+hardening = ['-fstack-protector-strong', '-fstack-clash-protection', '-Wformat', '-Werror=format-security',
+  host_machine.cpu_family() == 'aarch64' ? '-mbranch-protection=standard' : '-fcf-protection']
+if get_option('optimization') not in ['0', 'plain']
+  hardening += ['-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
+endif
+
 # The optimised server. `meson compile` builds it, and `meson test` does not.
-executable('project-name', 'main.cpp', handlers, cpp_pch: 'pch/sdk.hpp', dependencies: common)
+executable('project-name', 'main.cpp', handlers, cpp_pch: 'pch/sdk.hpp', cpp_args: hardening, dependencies: common)
 
 # The tests compile each source once: without optimisation, and with instrumentation that guides `explore`.
 for_tests = static_library('for_tests', 'main.cpp', 'counter_test.cpp', handlers, cpp_pch: 'pch/sdk.hpp', pic: false,

@@ -419,7 +419,7 @@ bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
          header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 
-[[gnu::no_stack_protector]] bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {
+bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {
   return header.length == body.size() && header.check == check_of(header, body);
 }
 

@@ -278,8 +278,7 @@ void PeerMesh::evict_strangers() {
   if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
 }
 
-[[gnu::noinline, gnu::no_stack_protector]] void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes,
-                                                               PeerHandler& handler) {
+[[gnu::noinline]] void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
   PeerChannel& channel = *connection.channel;
   connection.last_received_ns = now_ns_;
   ++connection.usage.uses;

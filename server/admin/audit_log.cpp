@@ -25,10 +25,13 @@ std::string target_with_parameters(const HttpRequest& request) {
 }
 
 std::string audit_text(const OperatorName& caller, const HttpRequest& request, const std::string& target) {
+  const std::string text = request.method + " " + target;
+  const std::string name = caller.exists() ? "operator " + caller.text() : "an unknown caller";
+
   // A stranger must not choose the size of a line.
-  const std::size_t max_bytes = caller.exists() ? 1024 : 128;
-  return fmt::format("{} at {}: {:?}", caller.exists() ? "operator " + caller.text() : "an unknown caller",
-                     request.address, (request.method + " " + target).substr(0, max_bytes));
+  const std::size_t max_bytes = caller.exists() ? 6144 : 128;
+  const std::string line = fmt::format("{} at {}: {:?}", name, request.address, text.substr(0, max_bytes));
+  return text.size() <= max_bytes ? line : fmt::format("{} and {} more bytes", line, text.size() - max_bytes);
 }
 
 }  // namespace

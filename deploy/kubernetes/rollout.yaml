@@ -113,6 +113,10 @@ data:
       exit 2
     fi
 
+    # A member of lockstep 0.6 gets the token only if it is named.
+    replicas=$(api "apis/apps/v1/namespaces/$NAMESPACE/statefulsets/bank" | jq -r .spec.replicas)
+    for ((node = 4; node <= replicas; node++)); do LOCKSTEP_ADMIN+=" https://bank-$node.bank.$NAMESPACE.svc:9001"; done
+
     last=
     while step=$(next_step || echo "wait the API server does not answer"); [[ $step != finish ]]; do
       [[ $step == "$last" ]] || echo "${step/#wait /waiting: }"
@@ -170,7 +174,7 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            # Any member may be restarting. One of lockstep 0.6 gets the token only if it is named here.
+            # Any member may be restarting. The script adds the members after the third.
             - name: LOCKSTEP_ADMIN
               value: >-
                 https://bank-1.bank.$(NAMESPACE).svc:9001

@@ -31,6 +31,7 @@
 #include "server/admin/node_status.hpp"
 #include "server/admin/operator_record.hpp"
 #include "server/admin/unfence_api.hpp"
+#include "server/upgrade/upgrade_coordinator.hpp"
 
 namespace lockstep {
 namespace {
@@ -547,12 +548,12 @@ std::string status_page(const NodeView& node, bool has_details) {
   status.losses = describe_losses(node, has_details);
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
-  status.redacted =
-      !has_details && (status.halted || !status.alerts.empty() || !status.losses.empty() || !reason.empty());
+  const bool may_quote = !reason.empty() && reason != unconfirmed_access_reason && reason != changed_leader_reason;
+  status.redacted = !has_details && (status.halted || !status.alerts.empty() || !status.losses.empty() || may_quote);
   status.holders = largest_holders(node);
   status.redacted |= !has_details && !status.holders.empty();
   if (!has_details) status.holders.clear();
-  if (!has_details && !reason.empty()) reason = "the reason is in the leader's log, and in /status for the role 'read'";
+  if (!has_details && may_quote) reason = "the reason is in the leader's log, and in /status for the role 'read'";
   return encode_status(status);
 }
 

@@ -96,7 +96,7 @@ bool UpgradeCoordinator::poll(std::int64_t now_ns) {
   if (has_ended_) return false;
   const bool is_new_term = group_.term() != progress_.term;
   if (progress_.phase == UpgradePhase::activating) return is_new_term && end(UpgradePhase::activating);
-  if (is_new_term || !group_.leads()) abandon("the leader changed; run the command again");
+  if (is_new_term || !group_.leads()) abandon(std::string(changed_leader_reason));
   const bool is_complete = has_all_reports();
   if (is_complete) compare_reports();
   const bool catches_up = is_complete && needs_catch_up();

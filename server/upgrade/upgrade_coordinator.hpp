@@ -53,6 +53,7 @@ struct UpgradeRequest {
 /// The UpgradeProgress::reason of an attempt that lacks UpgradeRequest::is_confirmed.
 inline constexpr std::string_view unconfirmed_access_reason =
     "the release widens access; read the plan's warnings, and to accept them, repeat the command with --confirm";
+inline constexpr std::string_view changed_leader_reason = "the leader changed; run the command again";
 
 enum class UpgradePhase { idle, rehearsing, rehearsed, migrating, activating, abandoned };
 

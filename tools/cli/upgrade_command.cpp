@@ -260,9 +260,13 @@ Result<void> OnlineUpgrade::start() {
       return fail(ErrorCode::usage, fmt::format("--without-members takes member IDs, but got '{}'", id));
     path += id + ",";
   }
-  if (is_confirmed_) path += "&confirm=1";  // Version 0.6.0 rejects the parameter.
   result_["outcome"] = "unknown";
-  const nlohmann::json reply = parse_json(LOCKSTEP_TRY(admin_post(leader_->admin, path, reply_timeout_ms_)));
+  nlohmann::json reply = parse_json(
+      LOCKSTEP_TRY(admin_post(leader_->admin, is_confirmed_ ? path + "&confirm=1" : path, reply_timeout_ms_)));
+
+  // Version 0.6.0 rejects the parameter, and asks for no confirmation.
+  if (is_confirmed_ && reply.value("error", "").starts_with("/upgrade needs the numeric parameters"))
+    reply = parse_json(LOCKSTEP_TRY(admin_post(leader_->admin, path, reply_timeout_ms_)));
   if (const std::string error = reply.value("error", ""); !error.empty()) {
     result_["outcome"] = "rejected";
     return fail(ErrorCode::usage, error);
@@ -282,7 +286,7 @@ Result<void> OnlineUpgrade::await_decision() {
       const auto phase = leader_->upgrade().phase;
       if (phase == "rehearsed") return {};
       const auto reason = leader_->upgrade().reason;
-      if (phase == "abandoned") return abandoned(reason, reason.starts_with("the leader changed"));
+      if (phase == "abandoned") return abandoned(reason, reason == changed_leader_reason);
     }
     for (const WatchedNode& node : nodes_) {
       if (node.release() == to_) return {};

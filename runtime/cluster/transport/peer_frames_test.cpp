@@ -185,7 +185,8 @@ TEST_CASE("frames match the golden file") {
               object_bytes(CrashReport{815, 811, 810, 812, {8, 809}, 12, {{812, 5, 1}}, 1, 1, 1, 1, {}, 814}), frames);
   for (const PeerFrameKind kind : {PeerFrameKind::served, PeerFrameKind::fenced})
     write_frame(kind, object_bytes(body_of(Checkpoint{64, 190, 17, {1, 2}, {3, 4}, {5, 6}})), frames);
-  write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 0, 7, 812, 2, 5000}}),
+  write_frame(PeerFrameKind::upgrade,
+              lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 0, /*widens_access=*/0, 7, 812, 2, 5000}}),
               frames);
   write_frame(PeerFrameKind::hash_secret, object_bytes(test_hash_secret), frames);
   const EpochReport epoch{{58, 170, 66}, {70, 200, 75}, 1, ProposalOutcome::open, *OperatorName::parse("alice")};

@@ -64,6 +64,16 @@ def test_repository_paths():
     check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
 
 
+def test_each_security_promise_names_its_test():
+    page = read(ROOT / "SECURITY.md")
+    for table in re.findall(r"(?m)^\|.*\| Test \|\n.*\n((?:\|.*\n)+)", page):
+        for row in table.splitlines():
+            assert re.search(r"`test_\w+`|_test\.(py|cpp)", row.split("|")[-2]), row
+
+    tests = "".join(map(read, files("*_test.py")))
+    assert [name for name in re.findall(r"`(test_\w+)`", page) if f"def {name}(" not in tests] == []
+
+
 def test_sources_name_existing_files():
     names = {path.name for path in files("*.[ch]pp")}
     check(files("*.[ch]pp"), r"//.*?\b(\w+\.[ch]pp)\b", lambda _, name: name in names)

@@ -43,7 +43,7 @@ NEEDS = {
         "client_scenario console earlier_version exchange_demo game samples typescript_client"
     ),
     "cmake make": "sdk",
-    "console": f"console samples tutorial {CONDITION_ROLES}",
+    "console": f"any_copy any_copy_rest console samples tutorial {CONDITION_ROLES}",
     "deb": "package",
     "e2fsprogs": "health power_cut",
     "ffi": "go_and_java",

@@ -140,6 +140,28 @@ TEST_CASE("slow and silent clients delay no other request, and stay connected be
     CHECK_FALSE(becomes_readable(*client, 0));
 }
 
+TEST_CASE("a client gets a thread only once the header of its request, or its first TLS record, is complete") {
+  const auto server = echo_server();
+  const auto count_threads = [] {
+    return std::ranges::distance(std::filesystem::directory_iterator("/proc/self/task"));
+  };
+  const auto earlier_threads = count_threads();
+
+  std::vector<Descriptor> clients;
+  for (int i = 0; i != 20; ++i) {
+    clients.emplace_back(idle_client(server->endpoint(), "\x16\x03\x01\x01\x01 unfinished"));
+    clients.emplace_back(idle_client(server->endpoint(), "GET /status HTTP/1.0\r\nA: b\r\n"));
+  }
+  CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
+  CHECK(count_threads() <= earlier_threads + 1);
+  for (const Descriptor& client : clients) CHECK_FALSE(becomes_readable(client, 0));
+
+  for (const char* const part : {"\r", "\n"}) ::send(clients.back().get(), part, 1, MSG_NOSIGNAL);
+  std::string status(12, ' ');
+  ::recv(clients.back().get(), status.data(), status.size(), MSG_WAITALL);
+  CHECK(status == "HTTP/1.1 200");
+}
+
 TEST_CASE("slow and silent clients are disconnected at the timeout, even if they keep sending") {
   static_assert(HttpTimeouts{}.connection == 2s);
   const auto server = echo_server({}, {.connection = 300ms, .crowded = 1h});

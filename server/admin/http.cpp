@@ -24,6 +24,7 @@
 #include <list>
 #include <optional>
 #include <system_error>
+#include <utility>
 #include <vector>
 
 #include "base/connection_slots.hpp"
@@ -276,6 +277,23 @@ std::string response_header(const HttpResponse& response) {
   return header + "\r\n";
 }
 
+bool begins_tls(std::string_view input) {
+  return input.starts_with(char{SSL3_RT_HANDSHAKE});
+}
+
+/// Returns true if a connection's `input` ends within its first TLS record, or within the header of its request.
+bool is_unfinished(std::string_view input) {
+  if (begins_tls(input)) {  // The header of a record ends with its length (RFC 8446, 5.1).
+    const auto byte_at = [&](std::size_t at) { return std::size_t{static_cast<unsigned char>(input[at])}; };
+    return input.size() < SSL3_RT_HEADER_LENGTH || input.size() - SSL3_RT_HEADER_LENGTH < byte_at(3) * 256 + byte_at(4);
+  }
+
+  beast::http::request_parser<beast::http::string_body> parser;
+  beast::error_code code;
+  parser.put(boost::asio::const_buffer(input.data(), input.size()), code);
+  return code == beast::http::error::need_more;
+}
+
 }  // namespace
 
 /// One client. Its thread shuts the socket down after the response, which the acceptor sees as a hangup.
@@ -291,23 +309,23 @@ class HttpServer::Connection {
     if (thread_) ::pthread_join(*thread_, nullptr);
   }
 
-  /// Starts the thread. Call when the socket is readable. Returns false if the connection must be closed instead.
-  bool start() {
-    constexpr char tls_handshake = 22;  // RFC 8446, section 5.1.
-    char first_byte = 0;
-    if (::recv(descriptor(), &first_byte, 1, MSG_PEEK) != 1) return false;
-    is_encrypted_ = first_byte == tls_handshake;
-    if (is_encrypted_) {
-      const auto context = server_.tls_context();
-      if (context == nullptr) return false;
-      socket_.accept_tls(*context);
+  /// Call when the socket is readable and has no thread. Returns false if the connection must be closed. The thread
+  /// starts only once it has something to process, so that slow strangers do not slow down the acceptor.
+  bool take_input() {
+    char buffer[4096];
+    const ssize_t size = ::recv(descriptor(), buffer, sizeof buffer, MSG_PEEK);
+    if (size <= 0) return false;
+
+    const std::string_view input(buffer, static_cast<std::size_t>(size));
+    if (input.size() < sizeof buffer && is_unfinished(input)) {
+      if (is_evicted()) return false;
+
+      const bool has_ended = size < low_watermark_;
+      if (!has_ended) return set_low_watermark(static_cast<int>(size) + 1);
     }
-    pthread_attr_t attributes;
-    ::pthread_attr_init(&attributes);
-    ::pthread_attr_setstacksize(&attributes, connection_stack_bytes);
-    if (pthread_t thread{}; ::pthread_create(&thread, &attributes, run, this) == 0) thread_ = thread;
-    ::pthread_attr_destroy(&attributes);
-    return has_started();
+
+    is_encrypted_ = begins_tls(input);
+    return set_low_watermark(1) && start_thread();
   }
 
   /// While its handler runs, a connection counts as identified, because the handler decides that.
@@ -344,6 +362,27 @@ class HttpServer::Connection {
 
  private:
   enum class Stage : std::uint8_t { reading, handling, responding_to_stranger, responding_to_operator };
+
+  /// Makes poll(2) report the socket only once it has this much input, or has ended.
+  bool set_low_watermark(int bytes) {
+    if (std::exchange(low_watermark_, bytes) == bytes) return true;
+    return ::setsockopt(descriptor(), SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes) == 0;
+  }
+
+  bool start_thread() {
+    if (is_encrypted_) {
+      const auto context = server_.tls_context();
+      if (context == nullptr) return false;
+      socket_.accept_tls(*context);
+    }
+
+    pthread_attr_t attributes;
+    ::pthread_attr_init(&attributes);
+    ::pthread_attr_setstacksize(&attributes, connection_stack_bytes);
+    if (pthread_t thread{}; ::pthread_create(&thread, &attributes, run, this) == 0) thread_ = thread;
+    ::pthread_attr_destroy(&attributes);
+    return has_started();
+  }
 
   static void* run(void* argument) {
     Connection& self = *static_cast<Connection*>(argument);
@@ -405,7 +444,8 @@ class HttpServer::Connection {
   const client::Deadline deadline_ = SteadyClock::now() + server_.timeouts_.connection;
   client::Deadline evicted_until_ = client::Deadline::max();
   bool is_encrypted_ = false;
-  std::optional<pthread_t> thread_;           // Empty until the first byte arrives.
+  int low_watermark_ = 1;
+  std::optional<pthread_t> thread_;
   std::atomic<Stage> stage_{Stage::reading};  // Relaxed: it publishes no other data.
   std::atomic<bool> is_done_{false};          // Relaxed: it only says that joining the thread will not block.
 };
@@ -447,7 +487,7 @@ class HttpServer::Acceptor {
     if (events == 0 && SteadyClock::now() < connection->deadline()) return;
     const auto is_blocked = [](const Connection& closed) { return !closed.is_finished(); };
     const bool has_spare_thread = std::ranges::count_if(closed_, is_blocked) < 2 * http_connection_limit();
-    if (events == POLLIN && has_spare_thread && connection->start()) return;
+    if (events == POLLIN && has_spare_thread && connection->take_input()) return;
     connection->shut_down(SHUT_RDWR);
     closed_.splice(closed_.end(), open_, connection);
   }

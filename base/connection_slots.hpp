@@ -28,6 +28,12 @@ struct ConnectionHolder {
   ConnectionKind kind = ConnectionKind::stranger;
 };
 
+/// Returns what an input adds to the SlotHolder::uses of a stranger. A flood may share a new client's address, and then
+/// only their input tells them apart. Strangers in one use_group() share their slots, their memory and their turns.
+[[nodiscard]] constexpr std::uint64_t uses_of_input(std::size_t bytes) {
+  return 1 + bytes / 16;
+}
+
 /// Returns the sorted ids of the connections to close, so that another one of this kind fits. The result may be empty.
 /// A large table gives several victims, because listing it is slow. Holders with SlotHolder::is_reserved are spared
 /// while there are at most `reserved`.

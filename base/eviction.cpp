@@ -50,14 +50,10 @@ void keep_largest_sources(std::vector<SlotHolder>& holders, std::size_t count) {
 
 /// Keeps the largest group of holders with a similar number of uses. The least used group wins a tie.
 void keep_largest_group(std::vector<SlotHolder>& holders) {
-  constexpr std::uint64_t many_uses = 256;
-  const auto group_of = [](const SlotHolder& holder) {
-    return static_cast<std::size_t>(std::bit_width(std::min(holder.uses, std::uint64_t{many_uses})));
-  };
-  std::array<std::size_t, std::bit_width(many_uses) + 1> sizes = {};
-  for (const SlotHolder& holder : holders) ++sizes[group_of(holder)];
+  std::array<std::size_t, use_group(UINT64_MAX) + 1> sizes = {};
+  for (const SlotHolder& holder : holders) ++sizes[use_group(holder.uses)];
   const auto largest = static_cast<std::size_t>(std::ranges::max_element(sizes) - sizes.begin());
-  std::erase_if(holders, [&](const SlotHolder& holder) { return group_of(holder) != largest; });
+  std::erase_if(holders, [&](const SlotHolder& holder) { return use_group(holder.uses) != largest; });
 }
 
 std::vector<SlotHolder> victims_of_largest_source(std::vector<SlotHolder> holders) {

@@ -6,6 +6,8 @@
 /// functions are pure, and ignore the order of their input. They choose several victims at once, which amortises the
 /// cost of listing all clients.
 
+#include <algorithm>
+#include <bit>
 #include <cstddef>
 #include <cstdint>
 #include <vector>
@@ -20,6 +22,11 @@ struct SlotHolder {
   std::int64_t last_use_ns = 0;
   bool is_reserved = false;  ///< The client is a principal of the credentials file.
 };
+
+/// Returns the same number for all holders that have a similar number of `uses`. It is below 10.
+[[nodiscard]] constexpr std::size_t use_group(std::uint64_t uses) {
+  return static_cast<std::size_t>(std::bit_width(std::min<std::uint64_t>(uses, 256)));
+}
 
 /// Returns true if `reserved` of `all` slots are within the reserve, so that only the other slots may be evicted.
 [[nodiscard]] constexpr bool is_within_reserve(std::uint64_t reserved, std::uint64_t all) {

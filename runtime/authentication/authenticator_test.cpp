@@ -10,6 +10,7 @@
 
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/authentication/credentials_file.hpp"
+#include "runtime/io/testing/test_authority.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::authenticator_test {
@@ -103,6 +104,36 @@ TEST_CASE_FIXTURE(Guarded, "a stranger takes no memory from a principal") {
   for (int i = 0; i != 25; ++i) ask(node.network.connect(), hello_with(std::string(8000, 'x'), 0).substr(0, 7000));
   CHECK(node.perimeter.metrics().cut_off_total.value() != 0);
   for (const auto client : clients) CHECK(ask(client, large.substr(59'000)).size() == 1);
+}
+
+TEST_CASE("slow strangers at a new client's address take neither its slot nor its memory during its TLS handshake") {
+  const ScratchDirectory scratch;
+  io::TlsFiles files = TestAuthority(scratch.path(), "ca").issue("node");
+  files.authority.clear();
+  files.serves_clients = true;
+  const auto access = ClientAccess::open({.tls = files}).value();
+  const std::string record_header("\x16\x03\x01\x3f\x00", 5);
+
+  for (const std::size_t memory_bytes : {2'000'000U, 200'000'000U}) {
+    CAPTURE(memory_bytes);
+    PerimeterFixture::Options options;
+    options.perimeter.access = access.get();
+    options.perimeter.shares.slots.max_connections = 32;
+    options.perimeter.shares.memory_bytes = memory_bytes;
+    PerimeterFixture node(options);
+    const auto connect = [&](const std::string& input) {
+      const io::ConnectionId id = node.network.connect();
+      node.send_and_poll(id, input, 2);
+      node.steady_ns += 5'000'000;
+      return id;
+    };
+
+    for (int i = 0; i != 50; ++i) connect(record_header);
+    const io::ConnectionId client = connect(record_header + std::string(500, 'x'));
+    for (int i = 0; i != 200; ++i) connect(record_header);
+    CHECK(node.network.open_count() < 40);
+    CHECK(node.network.is_open(client));
+  }
 }
 
 TEST_CASE_FIXTURE(Guarded, "a principal cannot take another's memory by using many connections") {

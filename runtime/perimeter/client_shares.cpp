@@ -34,6 +34,7 @@ std::vector<Connection*> ClientShares::take_slot(Connection& connection) {
   ConnectionUsage& usage = connection.usage;
   if (std::exchange(usage.has_slot_, false)) slots_.remove(kind_of(usage));
 
+  usage.uses_ = std::min<std::uint64_t>(usage.uses_, 1);  // A whole handshake is one use.
   usage.is_identified_ = connection.identity.is_authenticated();
   const ConnectionKind kind = kind_of(usage);
   std::vector<Connection*> victims;
@@ -125,6 +126,11 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   // A stranger may have many addresses, so all addresses together first count as one client among the principals.
   spare_modest([](const Connection& each) { return ClientKey(each.identity.key().first, 0); });
   spare_modest([](const Connection& each) { return each.identity.key(); });
+  spare_modest([](const Connection& each) {
+    ClientKey key = each.identity.key();
+    if (!each.identity.is_authenticated()) key.second += use_group(each.usage.uses_);
+    return key;
+  });
 
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))

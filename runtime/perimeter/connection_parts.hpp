@@ -110,8 +110,8 @@ class ConnectionConversions {
 class ConnectionUsage {
  public:
   /// Call when the connection has done something for its client. An unused connection is evicted first.
-  void note_use(std::int64_t steady_ns) {
-    ++uses_;
+  void note_use(std::int64_t steady_ns, std::uint64_t uses = 1) {
+    uses_ += uses;
     last_use_ns_ = steady_ns;
   }
 

@@ -41,6 +41,11 @@ std::string_view text_of(const io::NetworkEvent& event) {
   return {reinterpret_cast<const char*>(event.data.data()), event.data.size()};
 }
 
+void note_input(ConnectionHolder& holder, std::size_t bytes, std::int64_t now_ns) {
+  holder.usage.uses += holder.kind == ConnectionKind::stranger ? uses_of_input(bytes) : 1;
+  holder.usage.last_use_ns = now_ns;
+}
+
 std::unique_ptr<io::TlsNetwork> member_tls(io::Network& sockets, const Forwarder::Options& options) {
   if (!options.credentials) return nullptr;
   return std::make_unique<io::TlsNetwork>(sockets, *options.credentials, io::TlsNetwork::Coverage::chosen);
@@ -188,8 +193,7 @@ void Forwarder::take(const io::NetworkEvent& event) {
   Socket& socket = is_client ? link->client : link->leader;
   switch (event.kind) {
     case io::NetworkEventKind::received:
-      ++link->holder.usage.uses;
-      link->holder.usage.last_use_ns = now_.steady_ns;
+      note_input(link->holder, event.data.size(), now_.steady_ns);
       return is_client ? on_client_input(link, text_of(event)) : on_leader_input(*link, text_of(event));
     case io::NetworkEventKind::sent:
       socket.sending.clear();
@@ -263,6 +267,7 @@ void Forwarder::on_leader_input(Link& link, std::string_view bytes) {
   const std::optional<Principal> client = link.replies.client();
   if (client && link.has_slot && link.holder.kind == ConnectionKind::stranger) {
     if (*client != anonymous) link.holder.usage.source = *client;
+    link.holder.usage.uses = 1;
     link.holder.usage.is_reserved = has_reserve(*client);
     link.leader.ends_with_reset = false;
     take_slot(link, ConnectionKind::identified);
@@ -417,12 +422,13 @@ void Forwarder::dispatch(LinkRef link) {
   }
 
   const bool may_connect = route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns;
-  if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, {link->holder.usage.source});
+  const SlotHolder& usage = link->holder.usage;
+  if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, {usage.source + use_group(usage.uses)});
   next_check_ns_ = std::min(next_check_ns_, now_.steady_ns + waiting_check_interval_ns);
   copy(*link);
 }
 
-/// The addresses of the clients take turns.
+/// The addresses of the clients take turns, and so do the use groups of one address.
 void Forwarder::connect_waiting() {
   while (!to_connect_.empty() && handshakes_ < max_handshakes) {
     Link& link = to_connect_.front();

@@ -8,6 +8,8 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <random>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -422,6 +424,92 @@ TEST_CASE("silent connections to the leader do not keep a forwarded one out") {
   for (const auto& [id, served] : cluster[1].served)
     if (served.port == http_port) inputs.push_back(served.input);
   CHECK(inputs == std::vector<std::string>{"request"});
+}
+
+/// Clients and a flood of strangers share one address, and connect to random members while the leader changes.
+/// The oracle is what the clients were told: each gets its own welcome, and only a failover ends its connection.
+class FloodSimulation {
+ public:
+  FloodSimulation(std::uint64_t seed, const Forwarder::Options& options) : random_(seed), cluster_(options) {}
+
+  void run_term() {
+    leader_ = leader_ % 3 + 1;
+    cluster_.elect(leader_);
+    cluster_.run_for(500 * ms);
+    for (const Client& client : clients_) CHECK_FALSE(cluster_[client.member].network.is_open(client.id));
+    clients_.clear();
+
+    const std::uint32_t follower = (leader_ + below(2)) % 3 + 1;
+    for (int step = 0; step != 300; ++step) {
+      flood(follower);
+      if (step % 25 == 0 && step < 200) add_client(follower);
+      cluster_.run_for(ms);
+      admit_clients();
+    }
+
+    for (const Client& client : clients_) {
+      CHECK(cluster_[client.member].network.is_open(client.id));
+      CHECK(cluster_[client.member].network.client_reads(client.id) == client.token);
+    }
+  }
+
+ private:
+  struct Client {
+    std::uint32_t member = 0;
+    io::ConnectionId id = io::ConnectionId::none;
+    std::string token;
+  };
+
+  std::uint32_t below(std::uint32_t limit) { return static_cast<std::uint32_t>(random_() % limit); }
+
+  /// Strangers arrive several times as fast as the leader can shake hands with the follower.
+  void flood(std::uint32_t member) {
+    for (int i = 0; i != 6; ++i) {
+      const io::ConnectionId id = cluster_[member].connect(below(2), std::string(below(13), 'x'));
+      if (below(8) == 0) cluster_[member].network.client_closes(id);
+    }
+  }
+
+  void add_client(std::uint32_t member) {
+    ++last_token_;
+    const std::string token = fmt::format("token {:<200}.", last_token_);
+    clients_.push_back({member, cluster_[member].connect(below(2), token), token});
+  }
+
+  /// Plays the leader's perimeter, which welcomes a client with its token.
+  void admit_clients() {
+    Member& leader = cluster_[leader_];
+    std::erase_if(leader.served, [](const auto& each) { return each.second.is_closed; });
+
+    for (const auto& [id, served] : leader.served) {
+      if (!served.input.ends_with('.') || admitted_.contains(served.input)) continue;
+
+      const std::string& welcome = *admitted_.insert(served.input).first;
+      leader.forwarder.note_identified(id, 7);
+      leader.forwarder.send(id, std::as_bytes(std::span(welcome)));
+    }
+  }
+
+  std::mt19937_64 random_;
+  std::set<std::string> admitted_;
+  Cluster cluster_;
+  std::uint32_t leader_ = 0;
+  std::deque<Client> clients_;
+  int last_token_ = 0;
+};
+
+TEST_CASE("new clients get through a follower that strangers flood from the same address, also after a failover") {
+  const ScratchDirectory scratch;
+  const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "ca").credentials("member");
+
+  for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+    CAPTURE(seed);
+    Forwarder::Options options{.max_connections = seed <= 2 ? 256U : 4096U};
+    if (seed % 2 == 0) options.credentials = credentials;
+
+    FloodSimulation simulation(seed, options);
+    for (int term = 0; term != 2; ++term) simulation.run_term();
+  }
 }
 
 }  // namespace lockstep::forwarder_test

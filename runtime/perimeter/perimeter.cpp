@@ -393,6 +393,9 @@ void Perimeter::count_useless(Connection& connection, std::int64_t bytes) {
 
 /// Decodes new bytes for as long as no other connection waits, and keeps the rest for later turns.
 [[gnu::noinline]] void Perimeter::take_in_turns(Connection& connection, std::span<const std::byte> bytes) {
+  if (connection.identity.tls() == TlsState::handshaking)
+    connection.usage.note_use(now_.steady_ns, uses_of_input(bytes.size()));
+
   while (!bytes.empty() && may_go_first(connection)) {
     const std::size_t size = begin_turn(connection, bytes);
     unwrap(connection, bytes.first(size));

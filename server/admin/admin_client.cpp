@@ -108,7 +108,9 @@ Result<void> add_token(AdminCall& call, const std::string& local_file) {
 Error error_of_reply(const AdminCall& call, const Result<HttpResponse>& reply) {
   if (!reply) return reply.error();
   if (reply->status == 401 && call.path.starts_with("/backup"))
-    return {ErrorCode::usage, "the node rejected the token; use the token in the node's [backup] token_file"};
+    return {ErrorCode::usage,
+            "the node rejected the token; use the token in the node's [backup] token_file, or that of an operator with "
+            "the role 'backup'"};
   if (reply->status == 401)
     return {ErrorCode::usage,
             "the node rejected the admin token; use one of the node's [admin] token_file or operators"};

@@ -67,11 +67,10 @@ Result<std::uint64_t> commit_block_order(const std::vector<AdminAddress>& member
       errors.push_back(page.error().message);
     }
   }
-  return fail(
-      ErrorCode::incomplete,
-      fmt::format("cannot confirm that principal {} is {}ed: {}; check `lockstep cluster status --admin {}`, and "
-                  "run the command again",
-                  options.principal, verb, join(errors, "; "), join(options.admins, ",")));
+  return fail(ErrorCode::incomplete, fmt::format("cannot confirm that principal {} is {}ed: {}; check `{}`, and "
+                                                 "run the command again",
+                                                 options.principal, verb, join(errors, "; "),
+                                                 admin_command("cluster status", options.admins)));
 }
 
 /// Waits until a member has executed `batch`. Does not wait for one that is down or has stopped executing.

@@ -42,8 +42,9 @@ std::string condition_note(const Symptom& symptom, const ClusterRow& row) {
       if (!status.halted) break;
       return fmt::format(
           "HALTED before {}, which crashes the program; the member stores the log and votes. "
-          "Run: lockstep recover skip {} --admin {}. Or start a build that fixes the handler",
-          status.halted->description, status.halted->invocation, row.admin);
+          "Run: {}. Or start a build that fixes the handler",
+          status.halted->description,
+          admin_command(fmt::format("recover skip {}", status.halted->invocation), {row.admin}));
     case Condition::disk_full:
       return "no space left for its journal";
     case Condition::memory_full:

@@ -109,6 +109,8 @@ HttpResponse AdminServer::check_and_serve(const HttpRequest& request, const Oper
     return {403, reason + "; use a token that has this role\n"};
   }
 
+  if (!AuditLog::fits(request)) return {414, "the parameters are too long for the log; send at most 6,000 bytes\n"};
+
   // The entry comes first, because the request may end the process.
   audit_.note_allowed(caller.name, endpoint->role, request);
   return endpoint->handler({site_, request, caller.name});

@@ -13,6 +13,8 @@ namespace {
 
 std::atomic<std::uint64_t> rejected_token_count{0};  // Relaxed: it publishes no data.
 
+constexpr std::size_t max_operator_bytes = 6144;
+
 /// Omits the parameters that only name a console's job or a part of a download.
 std::string target_with_parameters(const HttpRequest& request) {
   std::string target = request.path;
@@ -29,12 +31,16 @@ std::string audit_text(const OperatorName& caller, const HttpRequest& request, c
   const std::string name = caller.exists() ? "operator " + caller.text() : "an unknown caller";
 
   // A stranger must not choose the size of a line.
-  const std::size_t max_bytes = caller.exists() ? 6144 : 128;
+  const std::size_t max_bytes = caller.exists() ? max_operator_bytes : 128;
   const std::string line = fmt::format("{} at {}: {:?}", name, request.address, text.substr(0, max_bytes));
   return text.size() <= max_bytes ? line : fmt::format("{} and {} more bytes", line, text.size() - max_bytes);
 }
 
 }  // namespace
+
+bool AuditLog::fits(const HttpRequest& request) {
+  return request.method.size() + 1 + target_with_parameters(request).size() <= max_operator_bytes;
+}
 
 std::uint64_t rejected_admin_tokens() {
   return rejected_token_count.load(std::memory_order_relaxed);

@@ -34,6 +34,8 @@ class AuditLog {
   explicit AuditLog(Clock& clock, Writer write = write_to_log) : clock_(clock), write_(std::move(write)) {}
   ~AuditLog();
 
+  /// Returns false if an entry could not hold all of the request's parameters. Such a request must be rejected.
+  [[nodiscard]] static bool fits(const HttpRequest& request);
   /// Logs a request that `role` has allowed, unless that is `watch`. The repetitions of a read or of a backup's request
   /// are only counted, and logged once in a period.
   void note_allowed(const OperatorName& caller, OperatorRole role, const HttpRequest& request);

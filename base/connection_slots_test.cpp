@@ -42,6 +42,16 @@ struct Port {
   std::vector<ConnectionHolder> holders;
 };
 
+TEST_CASE("a flood from many addresses evicts no new client of a proxy that has sent other input") {
+  Port port({.max_connections = 64});
+  for (std::uint64_t id = 1; id != 1000; ++id) {
+    const bool is_client = id >= 100 && id < 103;
+    port.add(ConnectionKind::stranger,
+             {.id = id, .source = is_client ? 0 : id, .uses = uses_of_input(is_client ? 500 : 1)});
+  }
+  CHECK(std::ranges::count(port.holders, 0U, [](const ConnectionHolder& each) { return each.usage.source; }) == 3);
+}
+
 TEST_CASE("an identified connection is evicted only if identified connections alone exceed the limit") {
   using enum ConnectionKind;
   constexpr std::uint32_t limit = 128;

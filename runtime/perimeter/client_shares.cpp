@@ -125,12 +125,11 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   };
   // A stranger may have many addresses, so all addresses together first count as one client among the principals.
   spare_modest([](const Connection& each) { return ClientKey(each.identity.key().first, 0); });
-  spare_modest([](const Connection& each) { return each.identity.key(); });
   spare_modest([](const Connection& each) {
-    ClientKey key = each.identity.key();
-    if (!each.identity.is_authenticated()) key.second += use_group(each.usage.uses_);
-    return key;
+    const bool is_stranger = !each.identity.is_authenticated();
+    return is_stranger ? ClientKey(anonymous, use_group(each.usage.uses_)) : each.identity.key();
   });
+  spare_modest([](const Connection& each) { return each.identity.key(); });
 
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))

@@ -46,6 +46,12 @@ void note_input(ConnectionHolder& holder, std::size_t bytes, std::int64_t now_ns
   holder.usage.last_use_ns = now_ns;
 }
 
+/// Each use group has its own few places in the queue, so a flood from many addresses cannot fill those of another.
+TurnTaker turn_taker_of(const SlotHolder& usage) {
+  constexpr std::uint64_t places_per_group = 32;
+  return {use_group(usage.uses) * places_per_group + usage.source % places_per_group};
+}
+
 std::unique_ptr<io::TlsNetwork> member_tls(io::Network& sockets, const Forwarder::Options& options) {
   if (!options.credentials) return nullptr;
   return std::make_unique<io::TlsNetwork>(sockets, *options.credentials, io::TlsNetwork::Coverage::chosen);
@@ -422,13 +428,11 @@ void Forwarder::dispatch(LinkRef link) {
   }
 
   const bool may_connect = route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns;
-  const SlotHolder& usage = link->holder.usage;
-  if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, {usage.source + use_group(usage.uses)});
+  if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, turn_taker_of(link->holder.usage));
   next_check_ns_ = std::min(next_check_ns_, now_.steady_ns + waiting_check_interval_ns);
   copy(*link);
 }
 
-/// The addresses of the clients take turns, and so do the use groups of one address.
 void Forwarder::connect_waiting() {
   while (!to_connect_.empty() && handshakes_ < max_handshakes) {
     Link& link = to_connect_.front();

@@ -426,11 +426,13 @@ TEST_CASE("silent connections to the leader do not keep a forwarded one out") {
   CHECK(inputs == std::vector<std::string>{"request"});
 }
 
-/// Clients and a flood of strangers share one address, and connect to random members while the leader changes.
+/// Clients and a flood of strangers connect to a follower while the leader changes. The flood has the clients' address,
+/// or a new one for each connection.
 /// The oracle is what the clients were told: each gets its own welcome, and only a failover ends its connection.
 class FloodSimulation {
  public:
-  FloodSimulation(std::uint64_t seed, const Forwarder::Options& options) : random_(seed), cluster_(options) {}
+  FloodSimulation(std::uint64_t seed, const Forwarder::Options& options, bool has_many_addresses)
+      : random_(seed), cluster_(options), has_many_addresses_(has_many_addresses) {}
 
   void run_term() {
     leader_ = leader_ % 3 + 1;
@@ -442,7 +444,7 @@ class FloodSimulation {
     const std::uint32_t follower = (leader_ + below(2)) % 3 + 1;
     for (int step = 0; step != 300; ++step) {
       flood(follower);
-      if (step % 25 == 0 && step < 200) add_client(follower);
+      if (step % 50 < 2 && step < 150) add_client(follower);
       cluster_.run_for(ms);
       admit_clients();
     }
@@ -465,12 +467,15 @@ class FloodSimulation {
   /// Strangers arrive several times as fast as the leader can shake hands with the follower.
   void flood(std::uint32_t member) {
     for (int i = 0; i != 6; ++i) {
+      if (has_many_addresses_)
+        cluster_[member].network.set_client_host(fmt::format("10.1.{}.{}", below(256), below(256)));
       const io::ConnectionId id = cluster_[member].connect(below(2), std::string(below(13), 'x'));
       if (below(8) == 0) cluster_[member].network.client_closes(id);
     }
   }
 
   void add_client(std::uint32_t member) {
+    cluster_[member].network.set_client_host(io::Endpoint{}.host);
     ++last_token_;
     const std::string token = fmt::format("token {:<200}.", last_token_);
     clients_.push_back({member, cluster_[member].connect(below(2), token), token});
@@ -493,21 +498,22 @@ class FloodSimulation {
   std::mt19937_64 random_;
   std::set<std::string> admitted_;
   Cluster cluster_;
+  bool has_many_addresses_;
   std::uint32_t leader_ = 0;
   std::deque<Client> clients_;
   int last_token_ = 0;
 };
 
-TEST_CASE("new clients get through a follower that strangers flood from the same address, also after a failover") {
+TEST_CASE("new clients get through a follower that strangers flood, also after a failover") {
   const ScratchDirectory scratch;
   const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "ca").credentials("member");
 
-  for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+  for (std::uint64_t seed = 1; seed <= 8; ++seed) {
     CAPTURE(seed);
-    Forwarder::Options options{.max_connections = seed <= 2 ? 256U : 4096U};
+    Forwarder::Options options{.max_connections = seed % 4 < 2 ? 256U : 4096U};
     if (seed % 2 == 0) options.credentials = credentials;
 
-    FloodSimulation simulation(seed, options);
+    FloodSimulation simulation(seed, options, /*has_many_addresses=*/seed > 4);
     for (int term = 0; term != 2; ++term) simulation.run_term();
   }
 }

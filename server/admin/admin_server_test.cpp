@@ -18,6 +18,7 @@
 #include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/io/testing/test_authority.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
@@ -197,6 +198,28 @@ TEST_CASE("a listen queue full of stalled clients does not lock out an operator"
   CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
 }
 
+TEST_CASE("strangers without TLS do not evict an operator during its TLS handshake") {
+  const io::TlsFiles files = testing::TestAuthority(token_directory(), "ca").issue("node");
+  NodeConfig config;
+  config.admin = io::Endpoint{}.text();
+  config.data = token_directory();
+  config.admin_certificate = files.certificate;
+  config.admin_certificate_key = files.key;
+  const auto page = [](auto...) { return std::string("x"); };
+  const auto server = must(AdminServer::start(config, {page, page, page, page}, {.connection = 1h, .crowded = 0ms}));
+
+  const std::string first_record("\x16\x03\x01\x00\x01\x01", 6);
+  for (const char* const input : {"", "GET /sta", "POST /snapshot HTTP/1.0\r\nContent-Length: 9\r\n\r\n"}) {
+    std::vector<Descriptor> strangers;
+    for (int i = 0; i != 100; ++i) strangers.emplace_back(idle_client(server->endpoint(), input));
+    const Descriptor client(idle_client(server->endpoint(), first_record));
+    for (int i = 0; i != 200; ++i) strangers.emplace_back(idle_client(server->endpoint(), input));
+
+    REQUIRE(becomes_readable(strangers[200], patience_ms));
+    CHECK_FALSE(becomes_readable(client, 0));
+  }
+}
+
 TEST_CASE("strangers that read slowly neither lock out a probe nor interrupt an operator") {
   const std::string large(32 << 20, 'a');  // More than the sockets can buffer.
   const auto page = [](auto...) { return std::string(8 << 20, 'a'); };
@@ -217,6 +240,12 @@ TEST_CASE("strangers that read slowly neither lock out a probe nor interrupt an 
 
   std::vector<char> response(large.size());
   CHECK(::recv(reader.get(), response.data(), response.size(), MSG_WAITALL) == std::ssize(large));
+}
+
+TEST_CASE("a request is rejected if the log could not hold all of its parameters") {
+  const auto server = echo_server();
+  const std::string padded = "/cluster/add?a=" + std::string(6200, 'x') + "&hidden=1";
+  CHECK(must_fail(admin_post(server->endpoint(), padded, patience_ms)).message.contains("414"));
 }
 
 TEST_CASE("the admin server decodes parameters and reports errors by status code") {

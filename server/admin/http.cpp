@@ -332,8 +332,8 @@ class HttpServer::Connection {
   ConnectionHolder holder() const {
     const Stage stage = stage_.load(std::memory_order_relaxed);
     const bool is_identified = stage == Stage::handling || stage == Stage::responding_to_operator;
-    const std::uint64_t steps = (has_started() ? 1U : 0U) + (stage != Stage::reading ? 1U : 0U);
-    return {{.id = serial_, .source = std::hash<std::string>{}(remote_host_), .uses = steps},
+    const std::uint64_t uses = std::uint64_t{1} << std::to_underlying(progress(stage));  // A use_group() for each.
+    return {{.id = serial_, .source = std::hash<std::string>{}(remote_host_), .uses = uses},
             is_identified ? ConnectionKind::identified : ConnectionKind::stranger};
   }
 
@@ -362,6 +362,13 @@ class HttpServer::Connection {
 
  private:
   enum class Stage : std::uint8_t { reading, handling, responding_to_stranger, responding_to_operator };
+  enum class Progress : std::uint8_t { silent, unfinished, plain_request, tls_handshake, whole_request };
+
+  Progress progress(Stage stage) const {
+    if (stage != Stage::reading) return Progress::whole_request;
+    if (has_started()) return is_encrypted_ ? Progress::tls_handshake : Progress::plain_request;
+    return low_watermark_ > 1 ? Progress::unfinished : Progress::silent;
+  }
 
   /// Makes poll(2) report the socket only once it has this much input, or has ended.
   bool set_low_watermark(int bytes) {

@@ -9,19 +9,18 @@
 namespace lockstep {
 namespace {
 
-/// A stranger can have many addresses, and then its input gives it away. A proxy with a few new clients must not count
-/// as the largest source meanwhile.
-void keep_flood(std::vector<SlotHolder>& strangers) {
-  const auto middle = strangers.begin() + std::ssize(strangers) / 2;
-  std::ranges::nth_element(strangers, middle, {}, &SlotHolder::source);
-  const bool has_main_source =
-      2 * std::ranges::count(strangers, middle->source, &SlotHolder::source) > std::ssize(strangers);
-  if (has_main_source) return;
-
-  std::array<std::size_t, use_group(UINT64_MAX) + 1> sizes = {};
+/// A stranger can have many addresses, and then only its input gives it away. The victims therefore come from the
+/// largest use group if that is larger than the largest source, which may be a proxy with a few new clients.
+std::vector<SlotHolder> choose_stranger_victims(std::vector<SlotHolder> strangers, std::size_t min_victims) {
+  std::array<std::ptrdiff_t, use_group(UINT64_MAX) + 1> sizes = {};
   for (const SlotHolder& stranger : strangers) ++sizes[use_group(stranger.uses)];
   const auto largest = static_cast<std::size_t>(std::ranges::max_element(sizes) - sizes.begin());
+
+  std::vector<SlotHolder> victims = choose_slot_victims(strangers, min_victims);
+  if (std::ranges::count(strangers, victims.back().source, &SlotHolder::source) >= sizes[largest]) return victims;
+
   std::erase_if(strangers, [&](const SlotHolder& stranger) { return use_group(stranger.uses) != largest; });
+  return choose_slot_victims(std::move(strangers), min_victims);
 }
 
 }  // namespace
@@ -78,10 +77,10 @@ std::vector<std::uint64_t> choose_connection_victims(ConnectionKind kind, const 
 
   constexpr std::size_t most_victims = 16;  // A listener accepts that many connections in a poll.
   const std::size_t min_victims = std::min(candidates.size() / 256 + 1, most_victims);
-  if (kind == ConnectionKind::stranger) keep_flood(candidates);
+  const auto choose = kind == ConnectionKind::stranger ? choose_stranger_victims : choose_slot_victims;
 
   std::vector<std::uint64_t> victims;
-  for (const SlotHolder& victim : choose_slot_victims(std::move(candidates), min_victims)) victims.push_back(victim.id);
+  for (const SlotHolder& victim : choose(std::move(candidates), min_victims)) victims.push_back(victim.id);
 
   std::ranges::sort(victims);
   return victims;

@@ -52,6 +52,13 @@ TEST_CASE("a flood from many addresses evicts no new client of a proxy that has 
   CHECK(std::ranges::count(port.holders, 0U, [](const ConnectionHolder& each) { return each.usage.source; }) == 3);
 }
 
+TEST_CASE("a flood from two addresses evicts no other client, however it varies its input") {
+  std::vector<ConnectionHolder> holders;
+  for (std::uint64_t id = 0; id != 27; ++id) holders.push_back({{.id = id, .source = id % 2, .uses = 1U << (id % 9)}});
+  for (std::uint64_t id = 27; id != 32; ++id) holders.push_back({{.id = id, .source = id}});
+  CHECK(choose_connection_victims(ConnectionKind::stranger, holders).back() < 27);
+}
+
 TEST_CASE("an identified connection is evicted only if identified connections alone exceed the limit") {
   using enum ConnectionKind;
   constexpr std::uint32_t limit = 128;

@@ -288,9 +288,13 @@ bool is_unfinished(std::string_view input) {
     return input.size() < SSL3_RT_HEADER_LENGTH || input.size() - SSL3_RT_HEADER_LENGTH < byte_at(3) * 256 + byte_at(4);
   }
 
+  if (input.contains("\r\n\r\n")) return false;
+
+  // Another protocol gets its error at once. The fields would be too costly to parse for each new byte.
+  const std::string_view request_line = input.substr(0, input.find('\r'));
   beast::http::request_parser<beast::http::string_body> parser;
   beast::error_code code;
-  parser.put(boost::asio::const_buffer(input.data(), input.size()), code);
+  parser.put(boost::asio::const_buffer(request_line.data(), request_line.size()), code);
   return code == beast::http::error::need_more;
 }
 

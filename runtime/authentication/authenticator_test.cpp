@@ -106,6 +106,17 @@ TEST_CASE_FIXTURE(Guarded, "a stranger takes no memory from a principal") {
   for (const auto client : clients) CHECK(ask(client, large.substr(59'000)).size() == 1);
 }
 
+TEST_CASE_FIXTURE(Guarded, "silent strangers do not evict a new client that has begun its hello") {
+  const std::string hello = hello_with("seven");
+  for (int i = 0; i != 50; ++i) ask(node.network.connect(), "");
+  const io::ConnectionId client = node.network.connect();
+  ask(client, hello.substr(0, 20));
+
+  for (int i = 0; i != 100; ++i) ask(node.network.connect(), "");
+  REQUIRE(node.network.is_open(client));
+  CHECK(ask(client, hello.substr(20)).at(0).header.kind == wire::FrameKind::hello_ok);
+}
+
 TEST_CASE("slow strangers at a new client's address take neither its slot nor its memory during its TLS handshake") {
   const ScratchDirectory scratch;
   io::TlsFiles files = TestAuthority(scratch.path(), "ca").issue("node");

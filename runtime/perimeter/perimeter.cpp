@@ -298,7 +298,11 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   budget_.spend(PollBudget::step_bytes + consumed.bytes);
   shares_.begin_requests(new_requests);
   connection.requests.timer().start(new_requests);
-  if (has_consumed) connection.usage.note_use(now_.steady_ns);
+  if (has_consumed) {
+    connection.usage.note_use(now_.steady_ns);
+  } else if (!connection.identity.is_authenticated()) {
+    connection.usage.note_use(now_.steady_ns, uses_of_input(bytes.size()));
+  }
 
   const bool has_cleared_backlog = connection.wait.oldest_input_ns() != 0 && has_consumed &&
                                    consumed.bytes == bytes.size() && input.unread().size() == 0;

@@ -109,7 +109,7 @@ HttpResponse AdminServer::check_and_serve(const HttpRequest& request, const Oper
     return {403, reason + "; use a token that has this role\n"};
   }
 
-  if (!AuditLog::fits(request)) return {414, "the parameters are too long for the log; send at most 6,000 bytes\n"};
+  if (!AuditLog::fits(request)) return {414, "the request is too long for the log; shorten it to 6 KiB\n"};
 
   // The entry comes first, because the request may end the process.
   audit_.note_allowed(caller.name, endpoint->role, request);

@@ -39,8 +39,10 @@ toml_link_args = toml_dep.found() ? ['-L' + toml_dep.get_variable('libdir'), '-l
 # One lockstep.pc serves both compilers, because each reads only its own file of options.
 configure_file(input: 'gcc.specs.in', output: 'gcc.specs', install_dir: get_option('libdir') / 'lockstep',
   install_tag: 'devel', configuration: {'options': ' '.join(determinism_args['gcc'])})
+# With --gcc-install-dir, clang would prefer the linker beside that GCC, which may not find the system's libraries.
+linker_option = '-B' + import('fs').parent(find_program('ld').full_path())
 configure_file(input: 'clang.cfg.in', output: 'clang.cfg', install_dir: get_option('libdir') / 'lockstep',
-  install_tag: 'devel', configuration: {'options': ' '.join(determinism_args['clang'])})
+  install_tag: 'devel', configuration: {'options': ' '.join(determinism_args['clang'] + [linker_option])})
 public_args += ['--config=${libdir}/lockstep/clang.cfg', '--start-no-unused-arguments',
   '-specs=${libdir}/lockstep/gcc.specs', '--end-no-unused-arguments']
 

@@ -18,6 +18,14 @@ namespace lockstep::connection_test {
 using namespace lockstep::io;
 using namespace lockstep::io::test;
 
+TEST_CASE("a dialed connection has TCP keepalive, because a forwarding follower may have nothing to send on it") {
+  const DialingSocket dialer = must(open_dialer({"127.0.0.1", 1}, 0));
+  int is_enabled = 0;
+  socklen_t length = sizeof is_enabled;
+  REQUIRE(::getsockopt(dialer.socket.get(), SOL_SOCKET, SO_KEEPALIVE, &is_enabled, &length) == 0);
+  CHECK(is_enabled == 1);
+}
+
 TEST_CASE("a peer reset during a send reports one `closed` and no `sent`") {
   on_each_backend([](Backend backend) {
     Server server(backend);

@@ -128,15 +128,23 @@ Endpoint read_endpoint(int socket, int (*get)(int, sockaddr*, socklen_t*)) {
   return {host + (text.starts_with(mapped) && text.contains('.') ? mapped.size() : 0), port_of(storage)};
 }
 
-/// Sets options that accepted sockets inherit. TCP keepalive closes a connection whose remote host has been unreachable
-/// for two minutes. TCP_NOTSENT_LOWAT limits the data that the kernel queues for a client that does not read.
+void set_option(int socket, int level, int name, int value) {
+  ::setsockopt(socket, level, name, &value, sizeof value);
+}
+
+/// TCP keepalive closes a connection whose remote host has forgotten it, or has been unreachable for two minutes.
+void enable_keepalive(int socket) {
+  set_option(socket, SOL_SOCKET, SO_KEEPALIVE, 1);
+  set_option(socket, IPPROTO_TCP, TCP_KEEPIDLE, 60);
+  set_option(socket, IPPROTO_TCP, TCP_KEEPINTVL, 10);
+  set_option(socket, IPPROTO_TCP, TCP_KEEPCNT, 6);
+}
+
+/// Sets options that accepted sockets inherit. TCP_NOTSENT_LOWAT limits the data that the kernel queues for a client
+/// that does not read.
 void limit_accepted_sockets(int listener) {
-  const auto set = [&](int level, int name, int value) { ::setsockopt(listener, level, name, &value, sizeof value); };
-  set(SOL_SOCKET, SO_KEEPALIVE, 1);
-  set(IPPROTO_TCP, TCP_KEEPIDLE, 60);
-  set(IPPROTO_TCP, TCP_KEEPINTVL, 10);
-  set(IPPROTO_TCP, TCP_KEEPCNT, 6);
-  set(IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
+  enable_keepalive(listener);
+  set_option(listener, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
 }
 
 Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string& numeric_host) {
@@ -220,8 +228,10 @@ Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
   DialingSocket dialer;
   dialer.socket = Descriptor(::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, IPPROTO_TCP));
   if (!dialer.socket.is_open()) return system_failure("connect", "to " + to.text(), errno);
-  const int on = 1;
-  ::setsockopt(dialer.socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+
+  set_option(dialer.socket.get(), IPPROTO_TCP, TCP_NODELAY, 1);
+  enable_keepalive(dialer.socket.get());
+
   std::memcpy(&dialer.to, found->ai_addr, found->ai_addrlen);
   dialer.to_bytes = found->ai_addrlen;
   return dialer;

@@ -23,6 +23,7 @@ struct FakeSocket {
   std::string_view sending;
   std::int64_t established_at_ns = INT64_MAX;
   std::int64_t stalled_until_ns = 0;
+  std::int64_t keepalive_fails_at_ns = INT64_MAX;  ///< Set if this end has not been told of a reset.
   bool outbound = false;
   bool established = false;
   bool open = true;
@@ -89,7 +90,9 @@ Result<io::ConnectionId> FakeNetwork::connect(const io::Endpoint& to) {
 }
 
 bool FakeNetwork::may_have_events() const {
-  return !accepted_.empty() || std::ranges::any_of(sockets_, [](const auto& socket) {
+  return !accepted_.empty() || std::ranges::any_of(sockets_, [this](const auto& socket) {
+    if (socket->remote != nullptr && fabric_->now_ns() >= socket->keepalive_fails_at_ns) return true;
+
     const bool is_connecting = socket->remote != nullptr && !socket->established;
     const bool has_input = !socket->paused && (socket->inbox_bytes != 0 || socket->peer_gone);
     return socket->closing || !socket->sending.empty() || is_connecting || has_input;
@@ -172,6 +175,7 @@ void FakeNetwork::poll_peer(FakeSocket& socket) {
   if (!socket.sending.empty() && (!remote.open || remote.drops_input || remote.inbox_bytes <= fabric_->window_bytes()))
     emit(io::NetworkEventKind::sent, socket);
   const std::int64_t now_ns = fabric_->now_ns();
+  if (now_ns >= socket.keepalive_fails_at_ns) socket.peer_gone = true;
   if (socket.paused || fabric_->is_cut(remote.node, node_) || now_ns < socket.stalled_until_ns) return;
   if (!socket.established && socket.outbound && !fabric_->is_up(remote.node)) {
     remote.open = false;
@@ -295,10 +299,16 @@ PeerFabric::SocketPair* PeerFabric::random_connection() {
 void PeerFabric::reset_random(bool truncate) {
   const SocketPair* const ends = random_connection();
   if (ends == nullptr) return;
+
+  // A forwarded connection has only TCP's keepalive, which is shortened here. Peers must notice a reset by themselves.
+  constexpr std::int64_t keepalive_ns = 3'000'000'000;
+  const bool is_forwarded = (*ends)[1]->listener != 0;
+
   const std::uint64_t unaware_side = random_() % 3;
   for (const std::size_t side : {0U, 1U}) {
     FakeSocket& socket = *(*ends)[side];
     if (side != unaware_side) socket.peer_gone = true;
+    if (side == unaware_side && is_forwarded) socket.keepalive_fails_at_ns = now_ns() + keepalive_ns;
     if (truncate) socket.drops_input = true;
     if (!truncate || socket.inbox.empty()) continue;
     socket.inbox.resize(1 + random_() % socket.inbox.size());

@@ -678,7 +678,7 @@ TEST_CASE("the break of a skip includes an earlier break that covers its batch")
 }
 
 TEST_CASE("a member whose snapshot has the results that a skip changes does not execute from it") {
-  require_scenario(1751, [](std::uint64_t seed) {
+  require_scenario(2015, [](std::uint64_t seed) {
     Coverage coverage;
     CHECK(run_seed(seed, features_of(seed).set(snapshots).set(confirmed_skips), coverage) == "");
     return coverage.totals["snapshots_within_skips"] != 0;

@@ -9,6 +9,7 @@ actors_sources = files(
   'src/trap_stack.cpp',
   'src/containers/elements.cpp',
   'src/containers/event_log.cpp',
+  'src/containers/fixed.cpp',
   'src/containers/hash_buckets.cpp',
   'src/links/group_link.cpp',
   'src/memory/arena.cpp',

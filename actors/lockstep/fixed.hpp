@@ -4,7 +4,8 @@
 /// Fixed<D> is a fixed-point number with D decimal places, for money, prices and rates. It stores an int64 count of
 /// 10^-D units, so the range is about +-92 billion for D = 8. Each operation is exact or takes a rounding mode.
 /// Overflow throws std::overflow_error and division by zero throws std::domain_error. A handler can catch these
-/// exceptions, for example to reject a client's amount. If it does not, it traps. Only to_string() allocates.
+/// exceptions, for example to reject a client's amount. If it does not, it traps. Only to_string() and split()
+/// allocate.
 ///
 ///     using Money = lockstep::Fixed<2>;
 ///     const auto price = Money::parse("19.99");  // nullopt if invalid.
@@ -15,11 +16,15 @@
 
 #include <charconv>
 #include <compare>
+#include <concepts>
 #include <cstdint>
 #include <optional>
+#include <ranges>
+#include <span>
 #include <stdexcept>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "lockstep/detail/persistent.hpp"
 
@@ -76,6 +81,20 @@ namespace detail {
   }
   return quotient;
 }
+
+/// Returns `units * numerator * scale / denominator`, rounded once.
+[[nodiscard]] constexpr std::int64_t multiply_and_divide(std::int64_t units, std::int64_t numerator, std::int64_t scale,
+                                                         Int128 denominator, Rounding rounding) {
+  if (denominator == 0) throw std::domain_error("lockstep::Fixed: division by zero");
+
+  // A denominator has more than 64 bits only if `scale` is 1. The quotient of a product that overflows cannot fit.
+  Int128 product = Int128{units} * numerator;
+  if (__builtin_mul_overflow(product, scale, &product)) throw_overflow();
+  return narrow(divide(product, denominator, rounding));
+}
+
+/// Implements Fixed::split(). No weight has more than 64 bits.
+[[nodiscard]] std::vector<std::int64_t> split_units(std::int64_t units, std::span<const Int128> weights);
 
 /// Enough for a sign, 20 digits and a decimal point.
 inline constexpr std::size_t fixed_text_bytes = 24;
@@ -194,12 +213,39 @@ class Fixed {
   /// Throws std::domain_error if `divisor` is zero, and std::overflow_error if the rounded quotient does not fit.
   template <unsigned Other>
   [[nodiscard]] constexpr Fixed divided_by(Fixed<Other> divisor, Rounding rounding) const {
-    if (divisor.units() == 0) throw std::domain_error("lockstep::Fixed: division by zero");
-    return Fixed(detail::narrow(detail::divide(Int128{units_} * Fixed<Other>::one, divisor.units(), rounding)));
+    return Fixed(detail::multiply_and_divide(units_, Fixed<Other>::one, 1, divisor.units(), rounding));
   }
   /// Divides by a whole number, with the same rounding and exceptions.
   [[nodiscard]] constexpr Fixed divided_by(std::int64_t divisor, Rounding rounding) const {
     return divided_by(Fixed<0>::of_units(divisor), rounding);
+  }
+
+  /// Returns `*this * numerator / denominator`, such as a share of a pool or an amount in another currency. It rounds
+  /// once, and throws only as divided_by() does: the product need not fit.
+  template <unsigned Above, unsigned Below>
+  [[nodiscard]] constexpr Fixed times_ratio(Fixed<Above> numerator, Fixed<Below> denominator, Rounding rounding) const {
+    constexpr unsigned common = Above < Below ? Above : Below;
+    const Int128 divisor = Int128{denominator.units()} * detail::power_of_ten(Above - common);
+    const std::int64_t scale = detail::power_of_ten(Below - common);
+    return Fixed(detail::multiply_and_divide(units_, numerator.units(), scale, divisor, rounding));
+  }
+  /// Takes a ratio of whole numbers.
+  [[nodiscard]] constexpr Fixed times_ratio(std::int64_t numerator, std::int64_t denominator, Rounding rounding) const {
+    return Fixed(detail::multiply_and_divide(units_, numerator, 1, denominator, rounding));
+  }
+
+  /// Returns one part for each of `weights`, which are integers or values of a Fixed. The parts add up to this value,
+  /// and each differs from its exact share by less than one unit. The spare units go to the largest remainders, and
+  /// among equal ones to the first (Hamilton's method). Throws std::domain_error if a weight is negative, or none is
+  /// positive.
+  template <std::ranges::input_range Weights>
+  [[nodiscard]] std::vector<Fixed> split(Weights&& weights) const {
+    std::vector<Int128> numbers;
+    for (const auto& weight : weights) numbers.push_back(number_of(weight));
+
+    std::vector<Fixed> parts;
+    for (const std::int64_t part : detail::split_units(units_, numbers)) parts.push_back(Fixed(part));
+    return parts;
   }
 
   /// Buffer size for format().
@@ -219,6 +265,17 @@ class Fixed {
 
  private:
   explicit constexpr Fixed(std::int64_t units) : units_(units) {}
+
+  template <unsigned Other>
+  static Int128 number_of(Fixed<Other> weight) {
+    return weight.units();
+  }
+  template <class Weight>
+  static Int128 number_of(Weight weight) {
+    static_assert(std::integral<Weight> && sizeof(Weight) <= 8,
+                  "lockstep: a weight of split() must be a Fixed, or an integer of at most 64 bits");
+    return weight;
+  }
 
   std::int64_t units_ = 0;
 };

@@ -3,7 +3,10 @@
 
 #include <doctest/doctest.h>
 
+#include <array>
+#include <numeric>
 #include <random>
+#include <vector>
 
 namespace lockstep::fixed_test {
 
@@ -34,6 +37,62 @@ TEST_SUITE("fixed") {
       const auto units = static_cast<std::int64_t>(random() >> (random() % 64)) * (random() % 2 == 0 ? 1 : -1);
       REQUIRE(Fixed<6>::parse(Fixed<6>::of_units(units).to_string())->units() == units);
       REQUIRE(Fixed<18>::parse(Fixed<18>::of_units(units).to_string())->units() == units);
+    }
+  }
+
+  TEST_CASE("a ratio is rounded once, and its product need not fit") {
+    using Amount = Fixed<8>;
+    constexpr const char* cases[][4] = {{"0.00000747", "0.004", "0.004", "0.00000747"},
+                                        {"1000000", "100000", "400000", "250000"},
+                                        {"0.00000003", "5", "6", "0.00000002"},
+                                        {"0.00000009", "-1", "6", "-0.00000002"},
+                                        {"2.5", "17623.56", "1.0835", "40663.49792340"}};
+    for (const auto& [whole, above, below, result] : cases) {
+      const auto share = [&]<unsigned Above, unsigned Below>(Fixed<Above>, Fixed<Below>) {
+        const Fixed<Above> numerator = *Fixed<Above>::parse(above);
+        return Amount::parse(whole)->times_ratio(numerator, *Fixed<Below>::parse(below), Rounding::half_even);
+      };
+      CHECK(share(Fixed<8>(), Fixed<8>()) == *Amount::parse(result));
+      CHECK(share(Fixed<3>(), Fixed<12>()) == *Amount::parse(result));
+      CHECK(share(Fixed<12>(), Fixed<4>()) == *Amount::parse(result));
+    }
+
+    const Money most = Money::of_units(INT64_MAX);
+    CHECK(most.times_ratio(INT64_MIN, INT64_MIN, Rounding::floor) == most);
+    CHECK(Money::of(1).times_ratio(1, 3, Rounding::ceiling).units() == 34);
+    CHECK_THROWS_AS((void)most.times_ratio(3, 2, Rounding::floor), std::overflow_error);
+    CHECK_THROWS_AS((void)most.times_ratio(most, Fixed<18>::of(9), Rounding::floor), std::overflow_error);
+    CHECK_THROWS_AS((void)most.times_ratio(1, 0, Rounding::floor), std::domain_error);
+  }
+
+  TEST_CASE("the spare units of a split go to the largest remainders") {
+    const auto units_of = [](const std::vector<Money>& parts) {
+      return parts | std::views::transform(&Money::units) | std::ranges::to<std::vector>();
+    };
+    using Units = std::vector<std::int64_t>;
+    CHECK(units_of(Money::of(1).split(std::array{1, 1, 1})) == Units{34, 33, 33});
+    CHECK(units_of(Money::of_units(-5).split(std::array{0, 3, 4, 2})) == Units{0, -2, -2, -1});
+    CHECK(units_of(Money::of(1).split(std::array{Fixed<4>::of_units(1), Fixed<4>::of_units(2)})) == Units{33, 67});
+    CHECK(units_of(Money::of_units(INT64_MIN).split(std::array{UINT64_MAX})) == Units{INT64_MIN});
+
+    for (const Units& weights : {Units{}, Units{0, 0}, Units{2, -1}})
+      CHECK_THROWS_AS((void)Money::of(1).split(weights), std::domain_error);
+  }
+
+  TEST_CASE("the parts of a split add up to the whole, and each is next to its exact share") {
+    std::mt19937_64 random(5);
+    for (unsigned i = 0; i != 2000; ++i) {
+      const Money whole = Money::of_units(static_cast<std::int64_t>(random()) >> (i % 64));
+      std::vector<std::int64_t> weights(1 + i % 7);
+      for (std::int64_t& weight : weights) weight = 1 + static_cast<std::int64_t>(random() >> (4 + i % 60));
+      const std::int64_t total = std::accumulate(weights.begin(), weights.end(), std::int64_t{0});
+
+      const std::vector<Money> parts = whole.split(weights);
+      REQUIRE(std::accumulate(parts.begin(), parts.end(), Money()) == whole);
+      for (std::size_t k = 0; k != weights.size(); ++k) {
+        REQUIRE(parts[k] >= whole.times_ratio(weights[k], total, Rounding::floor));
+        REQUIRE(parts[k] <= whole.times_ratio(weights[k], total, Rounding::ceiling));
+      }
     }
   }
 

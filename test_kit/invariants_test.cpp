@@ -271,6 +271,50 @@ TEST_CASE("an invariant across all actors sees their pending timers, and none of
   CHECK_NOTHROW(kit.advance(0s));
 }
 
+/// Each request opens a hold for a second. Operation 1 forgets its timer, and operation 2 misdates its end.
+struct Holder {
+  static constexpr auto name = "holder";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Accrue>;
+
+  Vector<Time> deadlines;
+  Time last_ended;
+  Duration error = {};
+
+  void on(const Do& m, Context& cx) {
+    deadlines.push_back(cx.now() + 1s);
+    if (m.op() != 1) cx.after<Accrue>(1s, 0U);
+    if (m.op() == 2) error = 1h;
+  }
+  void on(const Accrue&, Context& cx) {
+    deadlines.pop_back();
+    last_ended = cx.now() + std::exchange(error, {});
+  }
+
+  void invariants(Invariants& check) const {
+    check("nothing has ended in the future", last_ended <= check.now());
+    for (const Time deadline : deadlines) check("no hold is overdue", deadline > check.now());
+  }
+};
+
+TEST_CASE("between two timers that are due together, the clock is neither behind a handler nor past a deadline") {
+  const auto failure_of = [](std::uint32_t op) -> std::string {
+    try {
+      TestKit<Holder> kit;
+      kit.together([&] {
+        for (const std::uint32_t each : {0U, op}) kit.send<Do>(ref<Holder>(1), each, 0U, 0U, "");
+      });
+      kit.advance(1min);
+      return "";
+    } catch (const TestFailure& error) {
+      return error.what();
+    }
+  };
+  CHECK(failure_of(0) == "");
+  CHECK(failure_of(1).contains("no hold is overdue"));
+  CHECK(failure_of(2).contains("nothing has ended in the future"));
+}
+
 TEST_CASE("an invariant that throws or misuses its argument is reported as broken") {
   const std::pair<std::uint32_t, const char*> cases[] = {
       {Sleeper::throw_error, "out of range"},

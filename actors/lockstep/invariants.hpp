@@ -75,9 +75,10 @@ class Conditions {
     holds ? sink_.passed(name) : sink_.failed(name, fmt::format(format, std::forward<Args>(args)...));
   }
 
-  /// Returns the time of the journal. It stops just before the deadline of a pending timer of the checked actors, so an
-  /// invariant never sees an overdue timer. It can thus be earlier than a time that a handler has seen. An invariant
-  /// that calls this function is also checked as time passes, about once per second of the journal.
+  /// Returns the time of the journal. While a timer of the checked actors is due but has not fired, a condition that
+  /// holds just before that deadline is not broken. So `deadline > now()` holds if a timer was set, and
+  /// `created <= now()` holds too. An invariant that calls this function is also checked as time passes, about once per
+  /// second of the journal.
   [[nodiscard]] Time now() const { return sink_.now(); }
   /// Returns the timers of the actor that is being checked or visited, in no particular order.
   [[nodiscard]] std::vector<PendingTimer> pending_timers() const { return sink_.pending_timers(); }

@@ -122,10 +122,33 @@ std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::*
   return std::exchange(violation_, std::nullopt);
 }
 
-/// Calls application code, and turns any way in which it fails into a violation.
+/// While a timer is due, no one time suits both `deadline > now()` and `created <= now()`. The function first sees the
+/// time before that deadline. A condition that fails then is broken only if it also fails at the time of the journal.
 void InvariantChecker::run(const ActorType& type, const std::function<void()>& function) {
-  std::string failure;
   checked_time_.reset();
+  evaluate(type, function);
+  std::vector<BrokenCondition> broken = std::exchange(broken_, {});
+
+  const Time journal_time{Duration(now_ns_)};
+  if (!broken.empty() && checked_time_.value_or(journal_time) != journal_time) {
+    checked_time_ = journal_time;
+    is_second_evaluation_ = true;
+    evaluate(type, function);
+    is_second_evaluation_ = false;
+
+    std::set<std::pair<std::string, std::size_t>> still_broken;
+    for (const BrokenCondition& each : std::exchange(broken_, {})) still_broken.emplace(each.name, each.occurrence);
+    std::erase_if(broken, [&](const auto& each) { return !still_broken.contains({each.name, each.occurrence}); });
+  }
+
+  for (BrokenCondition& condition : broken) report(std::move(condition));
+}
+
+/// Calls application code, and turns any way in which it fails into a broken condition.
+void InvariantChecker::evaluate(const ActorType& type, const std::function<void()>& function) {
+  std::string failure;
+  occurrences_.clear();
+  has_read_time_ = false;
   detail::clear_trap();
   try {
     static_cast<void>(run_with_landing(function));
@@ -204,6 +227,7 @@ std::int64_t InvariantChecker::earliest_deadline_ns(const Address& actor) const 
 }
 
 Time InvariantChecker::now() {
+  has_read_time_ = true;
   if (checked_time_) return *checked_time_;
   checking_->is_timed = true;
   std::int64_t earliest_ns = INT64_MAX;
@@ -222,7 +246,16 @@ std::vector<PendingTimer> InvariantChecker::pending_timers() const {
   return timers_in(views_[open_views_ - 1].arena.image());
 }
 
+/// Returns how often the evaluation has stated this condition since it read the time. That finds the condition again in
+/// an evaluation at another time.
+std::size_t InvariantChecker::count_occurrence(std::string_view name) {
+  return has_read_time_ ? ++occurrences_[std::string(name)] : 0;
+}
+
 void InvariantChecker::passed(std::string_view name) {
+  count_occurrence(name);
+  if (is_second_evaluation_) return;
+
   constexpr std::size_t max_names = 256;  // A name may have been built from a key.
   const auto found = std::ranges::find(counts_, name, &InvariantCount::name);
   if (found != counts_.end()) {
@@ -233,8 +266,14 @@ void InvariantChecker::passed(std::string_view name) {
 }
 
 void InvariantChecker::failed(std::string_view name, std::string detail) {
+  broken_.push_back({std::string(name), count_occurrence(name), std::move(detail)});
+}
+
+void InvariantChecker::report(BrokenCondition condition) {
   if (violation_) return;
-  Violation violation{.invariant = std::string(name), .detail = std::move(detail), .is_idle = checking_ != &changed_};
+
+  Violation violation{
+      .invariant = std::move(condition.name), .detail = std::move(condition.detail), .is_idle = checking_ != &changed_};
   if (checked_actor_ != nullptr)
     violation.actor = detail::actor_name(application_.actor(checked_actor_->type)->name, *checked_actor_);
   if (receive_) return receive_(violation);

@@ -6,6 +6,7 @@
 
 #include <array>
 #include <functional>
+#include <map>
 #include <nlohmann/json_fwd.hpp>
 #include <optional>
 #include <set>
@@ -73,6 +74,11 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
     std::set<Address> timed_actors = {};  ///< Their invariants have read the time.
     bool is_timed = false;                ///< Some invariant has read the time.
   };
+  struct BrokenCondition {
+    std::string name;
+    std::size_t occurrence = 0;  ///< See count_occurrence().
+    std::string detail;
+  };
   struct View {
     Arena arena{UndoLog::min_budget_bytes};
     std::optional<QueryStep> step;
@@ -82,6 +88,9 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   void note_change(const Address& actor);
   [[nodiscard]] std::int64_t earliest_deadline_ns(const Address& actor) const;
   void run(const ActorType& type, const std::function<void()>& function);
+  void evaluate(const ActorType& type, const std::function<void()>& function);
+  std::size_t count_occurrence(std::string_view name);
+  void report(BrokenCondition condition);
   void open(ShardMemory& memory, std::uint32_t index);
   [[nodiscard]] std::uint32_t find(const Address& actor) const;
 
@@ -103,6 +112,10 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   Changes* checking_ = nullptr;
   const Address* checked_actor_ = nullptr;  // Null during a check across all actors.
   std::optional<Time> checked_time_;
+  std::map<std::string, std::size_t> occurrences_;  // This member and the next three are for the current evaluation.
+  std::vector<BrokenCondition> broken_;
+  bool has_read_time_ = false;
+  bool is_second_evaluation_ = false;
   // An empty arena, the actor of for_each() and the actor of read(). Not on the stack, which a failed assert()
   // abandons.
   std::array<View, 3> views_;

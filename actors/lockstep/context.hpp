@@ -26,13 +26,9 @@
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/stream.hpp"
+#include "lockstep/time.hpp"
 
 namespace lockstep {
-
-/// A journal timestamp, in nanoseconds since the Unix epoch.
-using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
-/// A signed difference between two values of Time. Coarser integer durations, such as `5s`, convert implicitly.
-using Duration = std::chrono::nanoseconds;
 
 /// What a handler may still use before it traps. docs/reference/limits.md describes each limit.
 struct Budget {

@@ -21,6 +21,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/receives.hpp"
+#include "lockstep/time.hpp"
 
 namespace lockstep {
 
@@ -35,7 +36,10 @@ class Generator {
     const auto first = static_cast<std::uint64_t>(low);
     return static_cast<std::int64_t>(first + below(static_cast<std::uint64_t>(high) - first + 1));
   }
+  /// Returns the time of the journal. The requests of this call run at about this time.
+  [[nodiscard]] virtual Time now() const = 0;
   /// These functions return a value of a field with this name: in the state, or in an accepted request or its reply.
+  /// The number of a time or a duration counts nanoseconds.
   [[nodiscard]] virtual std::optional<std::uint64_t> earlier_number(std::string_view field) = 0;
   [[nodiscard]] virtual std::optional<std::string> earlier_string(std::string_view field) = 0;
 

@@ -111,10 +111,12 @@ class StateView {
   /// Returns the value on one line, with at most `limit` elements of each container. With a limit, a stream shows only
   /// the range of its event numbers, and a HashMap of over 10,000 entries shows any keys instead of the lowest.
   [[nodiscard]] std::string text(std::uint64_t limit = all) const;
+  /// How json() writes a time point or a duration.
+  enum class Times : std::uint8_t { as_text, as_ticks };
   /// Returns the whole value as JSON. A map or Table is an array of {"key", "value"}, and a Pool an array of {"index",
-  /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.
+  /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity, NaN, times and durations are strings.
   /// A stream is an array of {"number", "value"}, and an event is {"type", "fields"}.
-  [[nodiscard]] std::string json() const;
+  [[nodiscard]] std::string json(Times times = Times::as_text) const;
 
   /// Returns the innermost part of this value that owns byte `image_offset`, or nullopt. Visits every element.
   [[nodiscard]] std::optional<StateLocation> locate(std::uint64_t image_offset) const;

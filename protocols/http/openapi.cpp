@@ -40,6 +40,8 @@ Json enum_schema(const Enum& enumeration) {
 }
 
 Json integer_schema(const Type& type) {
+  if (type.time_kind != TimeKind::none)
+    return {{"type", "string"}, {"format", type.time_kind == TimeKind::time ? "date-time" : "duration"}};
   if (type.decimals != 0)
     return {{"type", "string"},
             {"format", "decimal"},

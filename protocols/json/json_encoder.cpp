@@ -16,6 +16,7 @@
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/message_types.hpp"
 #include "lockstep/fixed.hpp"
+#include "lockstep/time.hpp"
 
 namespace lockstep::fbs {
 namespace {
@@ -339,6 +340,20 @@ JsonResult<std::uint64_t> parse_decimal_field(std::uint32_t decimals, const Json
                               detail::format_fixed(INT64_MAX, decimals, max)));
 }
 
+JsonResult<std::uint64_t> parse_time_field(const JsonValue& in) {
+  if (const std::optional<Time> time = parse_time(in.text))
+    return static_cast<std::uint64_t>(time->time_since_epoch().count());
+  return in.error(R"(must be an RFC 3339 time with a zone, such as "2026-01-07T10:00:03.25Z", from 1677-09-22 to )"
+                  "2262-04-11");
+}
+
+JsonResult<std::uint64_t> parse_duration_field(const JsonValue& in) {
+  if (const std::optional<Duration> duration = parse_duration(in.text))
+    return static_cast<std::uint64_t>(duration->count());
+  return in.error(R"(must be an RFC 3339 duration of up to 292 years, such as "PT1H30M" or "P2DT0.5S", without months )"
+                  "or years");
+}
+
 /// Converts a JSON number or decimal string to an integer. Returns nullopt if it is invalid or outside `range`.
 std::optional<std::uint64_t> integer_within(const IntegerRange& range, const JsonValue& in) {
   if (in.kind == JsonValue::Kind::negative || in.text.starts_with('-')) {
@@ -359,6 +374,9 @@ IntegerRange range_of(const Type& integer) {
 
 JsonResult<std::uint64_t> parse_integer(const Type& type, const JsonValue& in, JsonStyle style) {
   if (type.decimals != 0) return parse_decimal_field(type.decimals, in);
+  if (type.time_kind != TimeKind::none)
+    return type.time_kind == TimeKind::time ? parse_time_field(in) : parse_duration_field(in);
+
   const IntegerRange range = range_of(type);
   const std::optional<std::uint64_t> number = integer_within(range, in);
   if (number && style == JsonStyle::exact) return *number;

@@ -13,6 +13,7 @@
 #include "base/text.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/fixed.hpp"
+#include "lockstep/time.hpp"
 #include "protocols/json/message_json.hpp"
 
 namespace lockstep::fbs {
@@ -130,6 +131,9 @@ class JsonPrinter {
     if (type.decimals != 0) {
       char text[detail::fixed_text_bytes];
       json_.string(detail::format_fixed(static_cast<std::int64_t>(bits), type.decimals, text));
+    } else if (type.time_kind != TimeKind::none) {
+      const Duration count(static_cast<std::int64_t>(bits));
+      json_.string(type.time_kind == TimeKind::time ? format_time(Time(count)) : format_duration(count));
     } else if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
       string(names);
     } else if (type.kind == Kind::boolean && (bits <= 1 || is_web_)) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-/// Follows decimals, refusals and declared replies from handlers to JSON and OpenAPI.
+/// Follows decimals, times, refusals and declared replies from handlers to JSON and OpenAPI.
 #include <doctest/doctest.h>
 
 #include "base/json_text.hpp"
@@ -94,6 +94,55 @@ TEST_CASE("JSON has a decimal as a string, and never rounds it") {
   for (const char* price : {R"("101.255")", "101.25", R"("1e2")", R"("")", "true", R"("92233720368547758.08")"})
     CHECK(round_trip(fmt::format(R"({{"levels": [{{"price": {}}}]}})", price))
               .starts_with("quotes.Quote.levels[0].price must be a string with at most 2 decimal places"));
+}
+
+using namespace std::chrono_literals;
+static_assert(std::same_as<decltype(std::declval<Expiry>().at()), Time>);
+static_assert(std::same_as<decltype(std::declval<quotes::Session>().length()), Duration>);
+static_assert(std::same_as<decltype(std::declval<Calendar>().ends()), std::optional<Time>>);
+static_assert(encodable<Expiry, Time, std::chrono::hours> && !encodable<Expiry, Duration, Duration>);
+static_assert(!encodable<Expiry, std::int64_t, Duration> && !encodable<Expiry, Time, std::int64_t>);
+
+const fbs::Object& calendar_type() {
+  return *application<Dealer>().message_types().find(message_id<Calendar>);
+}
+
+TEST_CASE("a message takes and returns times and durations in every place") {
+  MessageBuilder builder(4096);
+  const Time noon = *parse_time("2026-01-07T12:00:00Z");
+  const auto encode = [&](const Fields<Calendar>& named) {
+    return detail::with_arguments<Calendar>(named,
+                                            [&](const auto&... all) { return builder.encode<Calendar>(all...); });
+  };
+  const auto payload = encode({.starts = noon,
+                               .ends = noon + 1h,
+                               .pauses = std::array{5min, -1min},
+                               .session = quotes::Session(noon, 8h),
+                               .expiries = std::array{table<Expiry>(noon + 1ns, 0s), table<Expiry>(noon, 1s)}});
+
+  const Calendar& calendar = decode<Calendar>(payload.data());
+  CHECK((calendar.starts() == noon && calendar.ends() == noon + 1h && calendar.session()->length() == 8h));
+  CHECK((calendar.pauses()->Get(1) == -1min && calendar.expiries()->Get(0)->grace() == 1s));
+  CHECK(fbs::message_to_json(calendar_type(), payload, fbs::JsonStyle::web)
+            .starts_with(R"({"starts":"2026-01-07T12:00:00.000000000Z","ends":"2026-01-07T13:00:00.000000000Z",)"
+                         R"("pauses":["PT5M","-PT1M"],"session":{"opens":"2026-01-07T12:00:00.000000000Z",)"
+                         R"("length":"PT8H"})"));
+
+  CHECK(decode<Expiry>(builder.encode<Expiry>(noon, 2s).data()).grace() == 2s);
+  CHECK_THROWS_AS((void)builder.encode<Expiry>(std::chrono::sys_days(3000y / 1 / 1), 0s), std::overflow_error);
+}
+
+TEST_CASE("JSON rejects a time or a duration that is a number, or that does not fit") {
+  const auto error_of = [](std::string_view json) {
+    const auto payload = fbs::message_from_json(calendar_type(), json, fbs::JsonStyle::web);
+    return payload ? "" : payload.error().message;
+  };
+  CHECK(error_of(R"({"starts": "2026-01-07T13:00:00+01:00", "pauses": ["P2D"]})") == "");
+  for (const char* time : {"1767787200", R"("2026-01-07T12:00:00")", R"("9999-12-31T23:59:59Z")", "true"})
+    CHECK(
+        error_of(fmt::format(R"({{"ends": {}}})", time)).starts_with("quotes.Calendar.ends must be an RFC 3339 time"));
+  for (const char* duration : {"5", R"("P1M")", R"("P200000D")"})
+    CHECK(error_of(fmt::format(R"({{"pauses": [{}]}})", duration)).contains("pauses[0] must be an RFC 3339 duration"));
 }
 
 TEST_CASE("OpenAPI has the declared replies and refusals of a request") {

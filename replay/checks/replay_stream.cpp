@@ -415,7 +415,7 @@ std::string encode_results(const InvocationRecord& record) {
       results.push_back({effect.kind, effect.target, effect.message.text(), effect.message.text()});
   for (const FieldChange& change : record.changes) {
     results.push_back({"field", change.path, change.after ? change.after->text : "(removed)",
-                       change.after ? change.after->json : ""});
+                       change.after ? change.after->exact : ""});
     if (change.after && change.after->is_unknown) results.back()[3] = unknown_result;
   }
   const auto add_timer = [&](const char* action, const TimerRecord& timer) {

@@ -16,6 +16,7 @@
 #include "journal/repair/skips.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/timers.hpp"
+#include "lockstep/time.hpp"
 #include "replay/core/position.hpp"
 #include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/checkpoint.hpp"
@@ -27,11 +28,7 @@
 namespace lockstep {
 
 std::string time_text(std::int64_t time_ns) {
-  const std::time_t seconds = time_ns / 1'000'000'000;
-  std::tm utc{};
-  char date[32];
-  std::strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", gmtime_r(&seconds, &utc));
-  return fmt::format("{}.{:09}Z", date, time_ns % 1'000'000'000);
+  return format_time(Time(Duration(time_ns)));
 }
 
 std::string period_text(std::int64_t period_ns) {
@@ -223,16 +220,20 @@ std::string similar_names(std::string_view wanted, std::vector<std::string> name
   return join(names, ", ");
 }
 
-/// Removes the trailing zeros of a decimal, so that "1.50" equals "1.5".
-std::string_view without_zeros(std::string_view text) {
-  if (std::ranges::count(text, '.') != 1 || text.find_first_not_of("-.0123456789") != text.npos) return text;
+/// Returns the same text for equal decimals, times and durations, so that "1.50" equals "1.5".
+std::string canonical_value(std::string_view text) {
+  if (const std::optional<Time> time = parse_time(text)) return format_time(*time);
+  if (const std::optional<Duration> duration = parse_duration(text)) return format_duration(*duration);
+  if (std::ranges::count(text, '.') != 1 || text.find_first_not_of("-.0123456789") != text.npos)
+    return std::string(text);
+
   text = text.substr(0, text.find_last_not_of('0') + 1);
-  return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
+  return std::string(text.ends_with('.') ? text.substr(0, text.size() - 1) : text);
 }
 
 bool has_field(const nlohmann::json& value, bool is_named, const std::string& name, std::string_view wanted) {
   if (!value.is_structured())
-    return is_named && without_zeros(value.is_string() ? value.get<std::string>() : json_text(value)) == wanted;
+    return is_named && canonical_value(value.is_string() ? value.get<std::string>() : json_text(value)) == wanted;
   for (const auto& part : value.items())
     if (has_field(part.value(), value.is_array() ? is_named : part.key() == name, name, wanted)) return true;
   return false;
@@ -325,7 +326,7 @@ bool RecordPrinter::matches(const RecordView& record) const {
   const auto body = body_of(record);
   if (!body) return true;  // print() reports the corruption.
   return std::ranges::all_of(filter_.fields, [&](const auto& field) {
-    const std::string_view wanted = without_zeros(field.second);
+    const std::string wanted = canonical_value(field.second);
     // Parsing is slow, so first look for the start of the value in the text.
     const auto plain_end = std::ranges::find_if_not(wanted, [](unsigned char c) { return std::isalnum(c) != 0; });
     return body->contains(std::string_view(wanted.begin(), plain_end)) &&

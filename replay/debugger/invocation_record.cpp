@@ -55,7 +55,7 @@ const char* invocation_kind_name(InvocationKind kind) {
 
 FieldValue FieldValue::of(const StateView& view) {
   constexpr std::uint64_t shown_elements = 8;
-  return {view.text(shown_elements), view.json()};
+  return {.text = view.text(shown_elements), .json = view.json(), .exact = view.json(StateView::Times::as_ticks)};
 }
 
 std::string FieldChange::text() const {

@@ -26,9 +26,10 @@ struct DecodedMessage {
 };
 
 struct FieldValue {
-  std::string text;         ///< Shows only the first elements of a container.
-  std::string json;         ///< The whole value.
-  bool is_unknown = false;  ///< A hosted object could not be saved aside. `text` has the reason.
+  std::string text;          ///< Shows only the first elements of a container.
+  std::string json;          ///< The whole value.
+  bool is_unknown = false;   ///< A hosted object could not be saved aside. `text` has the reason.
+  std::string exact = json;  ///< Has times as numbers of ticks, so that it equals that of a program of version 0.6.0.
 
   [[nodiscard]] static FieldValue of(const StateView& view);
   friend bool operator==(const FieldValue&, const FieldValue&) = default;

@@ -13,6 +13,7 @@
 #include <stdexcept>
 #include <vector>
 
+#include "actors/src/time_text.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 
@@ -339,6 +340,17 @@ void from_json(const Call& call) {
   call.set_result(number->stored());
 }
 
+int compare_text(std::string_view left, std::string_view right) {
+  // "P1D" may be a product's code, so it is a duration only beside one that lockstep may have printed.
+  const auto is_like_duration = [](std::string_view text) { return text.starts_with("PT") || text.starts_with("-PT"); };
+  const bool may_be_code = left.starts_with('P') || right.starts_with('P');
+  if (may_be_code && !is_like_duration(left) && !is_like_duration(right)) return left.compare(right);
+
+  const std::optional<std::string> left_key = time_sort_key(left);
+  const std::optional<std::string> right_key = time_sort_key(right);
+  return (left_key ? std::string_view(*left_key) : left).compare(right_key ? std::string_view(*right_key) : right);
+}
+
 /// Returns a negative number, 0 or a positive number. SQLite itself would order any text after all numbers.
 void compare(const Call& call) {
   if (call.has_null()) return;
@@ -346,7 +358,7 @@ void compare(const Call& call) {
   const auto right = stored_in(call[1]);
   if (!left && !right) {
     const int by_type = sqlite3_value_type(call[0]) - sqlite3_value_type(call[1]);
-    const int order = by_type != 0 ? by_type : plain_text(text_of(call[0])).compare(plain_text(text_of(call[1])));
+    const int order = by_type != 0 ? by_type : compare_text(plain_text(text_of(call[0])), plain_text(text_of(call[1])));
     return sqlite3_result_int(call.context, order);
   }
   const std::string converted = left && right ? "" : number_in(call[left ? 1 : 0]).stored();
@@ -458,7 +470,7 @@ int collate(void* problem, int left_bytes, const void* left_data, int right_byte
   if (left_number && right_number) return left_number->compare(*right_number);
   if (!left_number && !right_number) {
     const bool has_numbers = left.contains(prefix_in_json) || right.contains(prefix_in_json);
-    return has_numbers ? plain_text(left).compare(plain_text(right)) : left.compare(right);
+    return has_numbers ? plain_text(left).compare(plain_text(right)) : compare_text(left, right);
   }
   // The user has probably mistaken the type of one side.
   std::string text = plain_text(left_number ? right : left);
@@ -1193,6 +1205,16 @@ bool is_stored_number(std::string_view text) {
 bool spells_number(std::string text) {
   std::erase(text, '"');
   return Number::parse(text).has_value();
+}
+
+std::optional<std::string> time_sort_key(std::string_view text) {
+  const bool may_be_time = text.size() >= 20 && text[4] == '-';
+  if (const auto time_ns = may_be_time ? detail::parse_time_ns(text) : std::nullopt)
+    return detail::format_time_ns(*time_ns, /*has_fraction=*/true);
+
+  const std::optional<Int128> duration_ns = detail::parse_duration_ns(text);
+  if (!duration_ns) return std::nullopt;
+  return fmt::format("PT{:032x}", static_cast<UInt128>(*duration_ns) ^ (UInt128{1} << 127U));
 }
 
 TableCell result_cell(sqlite3_value* value) {

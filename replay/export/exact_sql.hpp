@@ -69,6 +69,10 @@ struct QueryOutline {
 /// Returns true if a query fails when it compares `text` with a number, because the text spells one.
 [[nodiscard]] bool spells_number(std::string text);
 
+/// A query compares times, and durations, by their values. Returns the text that sorts in place of such a `text`, and
+/// nullopt for any other.
+[[nodiscard]] std::optional<std::string> time_sort_key(std::string_view text);
+
 /// Converts a value in the result of a rewritten query.
 [[nodiscard]] TableCell result_cell(sqlite3_value* value);
 

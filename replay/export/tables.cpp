@@ -15,6 +15,7 @@
 #include "replay/debugger/request_log.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/debugger/verified_queue.hpp"
+#include "replay/export/exact_sql.hpp"
 
 namespace lockstep {
 namespace {
@@ -57,7 +58,11 @@ ColumnType column_type(const StateType& type) {
   return type.kind == "uint" && type.bytes == 8 ? ColumnType::unsigned64 : ColumnType::integer;
 }
 
-TableCell scalar_cell(const StateType& type, std::string_view bytes) {
+TableCell scalar_cell(const StateView& view, const detail::StateReader& reader) {
+  const StateType& type = reader.type();
+  const std::string_view bytes = reader.bytes();
+  if (const auto time = detail::time_value_text(view.descriptor(), view.type(), bytes))
+    return {CellKind::string, *time};
   if (const auto text = detail::text_in(type, bytes)) return {CellKind::string, std::string(*text)};
   std::string text = detail::scalar_text(type, bytes);
   const bool is_number = type.kind == "float" ? std::isfinite(detail::load_real(bytes)) : type.enumerators.empty();
@@ -83,7 +88,7 @@ std::strong_ordering compare_key_numbers(std::string_view left, std::string_view
 bool may_contain(const ValueSet& set, const TableCell& cell) {
   if (cell.kind != (set.is_text ? CellKind::string : CellKind::number)) return true;
   const std::string_view value = set.is_text ? std::string_view(cell.text) : shortest_number(cell.text);
-  if (set.values.contains(value)) return true;
+  if (set.values.contains(value) || (set.is_text && exact_sql::time_sort_key(value))) return true;
   if (set.ranges.empty()) return false;
   // A query may not order such text by its bytes.
   if (set.is_text && (value.contains('\0') || value.contains('\f') || value.contains('\\') || !is_utf8(value)))
@@ -195,6 +200,8 @@ class StateExporter {
     if (++mappings_ > max_mappings) throw StateError(fmt::format("the actors have over {} fields", max_mappings));
     const StateType& type = detail::stored_type(*descriptor_, declared);
     const ValueKind kind = detail::StateReader::kind_of(type);
+    if (detail::has_time_text(*descriptor_, declared))
+      return {Mapping::To::column, add_column(scope.table, name, ColumnType::text)};
     if (kind == ValueKind::number || kind == ValueKind::string)
       return {Mapping::To::column, add_column(scope.table, name, column_type(type))};
     const bool is_recursive = std::ranges::count(enclosing_, &type) != 0 || enclosing_.size() > StateView::max_depth;
@@ -204,8 +211,8 @@ class StateExporter {
     Mapping mapping;
     if (kind == ValueKind::optional) {
       // Nulls alone could not tell an absent value from an empty one.
-      const StateType& value = detail::stored_type(*descriptor_, descriptor_->type(type.parts[0]));
-      if (!value.parts.empty())
+      const StateType& value = descriptor_->type(type.parts[0]);
+      if (!detail::stored_type(*descriptor_, value).parts.empty())
         mapping = {Mapping::To::flag_and_parts,
                    add_column(scope.table, "has_" + (name.empty() ? "value" : name), ColumnType::integer)};
       mapping.parts.push_back(plan(value, scope, name));
@@ -383,7 +390,7 @@ class StateExporter {
     const std::span parent_keys = std::span(row).first(mapping.parent_keys);
     if (mapping.to == json_column || (mapping.to == table && !is_any_wanted(mapping, parent_keys))) return {};
     const detail::StateReader reader(view, walk_);
-    if (mapping.to == column) row[mapping.column] = scalar_cell(reader.type(), reader.bytes());
+    if (mapping.to == column) row[mapping.column] = scalar_cell(view, reader);
     if (mapping.to == flag_and_parts) row[mapping.column] = {CellKind::boolean, reader.size() != 0 ? "true" : "false"};
     Result<void> done;
     if (mapping.to == table) {

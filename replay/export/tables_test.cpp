@@ -318,6 +318,38 @@ TEST_CASE("lists, ranges, joins and limits save rows without changing a result")
   }
 }
 
+struct Diary {
+  static constexpr auto name = "test.Diary";
+  using Accepts = lockstep::Accepts<Do>;
+
+  Map<Time, Duration> meetings;
+  Optional<std::chrono::sys_days> holiday;
+
+  void on(const Do&, Context&) {
+    using namespace std::chrono_literals;
+    const Time noon = *parse_time("2026-01-07T12:00:00Z");
+    meetings[noon] = 10min;
+    meetings[noon + 500ms] = 9s;
+    meetings[noon + 1h] = -2h;
+    holiday = std::chrono::sys_days(3000y / 1 / 1);
+  }
+};
+
+TEST_CASE("a query shows times and durations as text, and compares them by value") {
+  ExportedMarket state(application<Diary>(), {ref<Diary>(1).address()});
+  const std::pair<const char*, const char*> cases[] = {
+      {"holiday from Diary", "3000-01-01T00:00:00Z"},
+      {"value from Diary_meetings order by value", "-PT2H; PT9S; PT10M"},
+      {"key from Diary_meetings where value = 'PT600S'", "2026-01-07T12:00:00.000000000Z"},
+      {"value from Diary_meetings where key = '2026-01-07T14:00:00+01:00'", "-PT2H"},
+      {"count(*) from Diary_meetings where key > '2026-01-07T12:00:00Z'", "2"},
+      {"count(*) from Diary_meetings where value < 'P1D'", "3"},
+      {"'P1W' <> 'P7D' and 'P1D' between 'P0' and 'P9'", "1"},
+      {"max(value) from Diary_meetings where value > 'PT5S'", "PT10M"},
+  };
+  for (const auto& [text, rows] : cases) CHECK(must(state.query(fmt::format("select {}", text))) == rows);
+}
+
 TEST_CASE("a subquery finds a row by its key through an index") {
   ExportedMarket state = markets_and_catalog();
   const std::string indexes = "select (select group_concat(sql) from sqlite_schema where type = 'index') ";

@@ -162,7 +162,9 @@ class Shrinker {
 
   static std::vector<nlohmann::json> simpler_than(const nlohmann::json& value) {
     std::vector<nlohmann::json> simpler;
-    if (value.is_array() && !value.empty()) {
+    if (const fbs::TimeKind kind = time_kind_of(value); kind != fbs::TimeKind::none) {
+      if (kind == fbs::TimeKind::duration) simpler = {"PT1S", "PT1M", "PT1H"};
+    } else if (value.is_array() && !value.empty()) {
       simpler.emplace_back(value.begin(), value.begin() + static_cast<std::ptrdiff_t>(value.size() / 2));
       simpler.emplace_back(value.begin() + 1, value.end());
       simpler.emplace_back(value.begin(), value.end() - 1);

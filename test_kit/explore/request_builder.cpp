@@ -7,6 +7,7 @@
 #include <bit>
 
 #include "base/json_text.hpp"
+#include "lockstep/time.hpp"
 #include "protocols/json/json_encoder.hpp"
 
 namespace lockstep::explore {
@@ -21,7 +22,13 @@ Int128 power_of_ten(std::uint64_t exponent) {
   return power;
 }
 
-nlohmann::json number_json(Int128 value, std::uint32_t decimals) {
+nlohmann::json number_json(Int128 value, const fbs::Type& type) {
+  if (type.time_kind != fbs::TimeKind::none) {
+    const Duration count(static_cast<std::int64_t>(std::clamp<Int128>(value, INT64_MIN, INT64_MAX)));
+    return type.time_kind == fbs::TimeKind::time ? format_time(Time(count)) : format_duration(count);
+  }
+
+  const std::uint32_t decimals = type.decimals;
   if (decimals == 0)
     return value < 0 ? nlohmann::json(static_cast<std::int64_t>(value))
                      : nlohmann::json(static_cast<std::uint64_t>(value));
@@ -31,17 +38,31 @@ nlohmann::json number_json(Int128 value, std::uint32_t decimals) {
   return digits;
 }
 
-/// Returns the digits after the point of a value that number_in() accepts.
-std::uint32_t decimals_in(const nlohmann::json& number) {
-  const auto* const text = number.get_ptr<const std::string*>();
-  return text != nullptr ? static_cast<std::uint32_t>(text->size() - text->find('.') - 1) : 0;
+/// Returns the type of a value that number_in() accepts, as far as number_json() needs it.
+fbs::Type type_of_number(const nlohmann::json& number) {
+  const fbs::TimeKind time_kind = time_kind_of(number);
+  if (!number.is_string() || time_kind != fbs::TimeKind::none) return {.time_kind = time_kind};
+
+  const auto& text = number.get_ref<const std::string&>();
+  return {.decimals = static_cast<std::uint32_t>(text.size() - text.find('.') - 1)};
+}
+
+/// Returns the unit of an integer whose name says that it counts time, such as "end_ms". Returns 0 for another name.
+std::int64_t time_unit_ns(std::string_view name) {
+  constexpr std::pair<std::string_view, std::int64_t> units[] = {
+      {"_s", 1'000'000'000}, {"_ms", 1'000'000}, {"_us", 1000}, {"_ns", 1}};
+  for (const auto& [suffix, unit_ns] : units)
+    if (name.ends_with(suffix)) return unit_ns;
+  return 0;
 }
 
 /// Returns a number in units of 10^-decimals, or nullopt if it is not a number or has more digits.
 std::optional<Int128> units_in(const nlohmann::json& value, std::uint32_t decimals) {
   const std::optional<Int128> number = number_in(value);
-  if (!number || decimals_in(value) > decimals) return std::nullopt;
-  return *number * power_of_ten(decimals - decimals_in(value));
+  if (!number) return std::nullopt;
+
+  const std::uint32_t own_decimals = type_of_number(value).decimals;
+  return own_decimals <= decimals ? std::optional(*number * power_of_ten(decimals - own_decimals)) : std::nullopt;
 }
 
 std::string small_string(std::uint64_t number) {
@@ -188,7 +209,8 @@ void RequestBuilder::move_to(const Bound& bound) {
   for_each_scalar(fields, "", [&](const std::string& name, nlohmann::json& value) {
     if (name_id(name) != bound.field || !number_in(value)) return;
     const Int128 limit = bound.value;
-    value = number_json(random_.one_of({limit, limit, limit, limit + 1, limit - 1, limit / 2 + 1}), decimals_in(value));
+    value =
+        number_json(random_.one_of({limit, limit, limit, limit + 1, limit - 1, limit / 2 + 1}), type_of_number(value));
   });
   request_.fields = json_text(fields);
 }
@@ -310,7 +332,7 @@ nlohmann::json RequestBuilder::make_value(const fbs::Type& type, const std::stri
   if (type.kind == fbs::Kind::real) return make_real(name);
   if (type.enumeration != nullptr && !type.enumeration->values.empty()) return make_enum(type, name);
   const fbs::IntegerRange range = fbs::range_of(type);
-  return number_json(std::clamp<Int128>(make_number(type, name), range.min, range.max), type.decimals);
+  return number_json(std::clamp<Int128>(make_integer(type, name), range.min, range.max), type);
 }
 
 nlohmann::json RequestBuilder::make_real(const std::string& name) {
@@ -349,7 +371,9 @@ nlohmann::json RequestBuilder::make_string(const std::string& name) {
                                         std::string(values_left_ > 1900 ? 300 : 20, 'x')});
   Draw draw(*this, name_id(name), Draw::Role::identifier);
   offer_identifiers(draw, 0, habits_.keys);
-  draw.offer_copies(name, &nlohmann::json::is_string);
+  draw.offer_copies(name, [](const nlohmann::json& value) {
+    return value.is_string() && time_kind_of(value) == fbs::TimeKind::none;
+  });
   const Draw::Candidate winner = draw.finish();
   return winner.copy != nullptr ? *winner.copy
                                 : nlohmann::json(small_string(static_cast<std::uint64_t>(winner.number)));
@@ -367,6 +391,48 @@ bool RequestBuilder::is_identifier(const std::string& name) const {
   const double belief =
       context_.experience.choices.estimate(Experience::holds_key(name_id(name)), is_named_so ? 1 : 0.45, 2);
   return belief > 0.3 + 0.3 * random_.fraction();
+}
+
+Int128 RequestBuilder::make_integer(const fbs::Type& type, const std::string& name) {
+  if (type.time_kind != fbs::TimeKind::none) return make_time(type.time_kind, name, 1);
+
+  const std::int64_t unit_ns = type.bytes >= 4 && type.decimals == 0 ? time_unit_ns(name) : 0;
+  if (unit_ns == 0) return make_number(type, name);
+
+  // The name does not tell a time from a duration.
+  Draw draw(*this, name_id(name) + name_id("kind"), Draw::Role::identifier);
+  for (const fbs::TimeKind kind : {fbs::TimeKind::none, fbs::TimeKind::time, fbs::TimeKind::duration})
+    draw.offer(std::to_underlying(kind), kind == fbs::TimeKind::time ? 2 : 1, std::to_underlying(kind));
+  const auto kind = static_cast<fbs::TimeKind>(draw.finish().number);
+  return kind == fbs::TimeKind::none ? make_number(type, name) : make_time(kind, name, unit_ns);
+}
+
+/// Takes an origin, such as the present or a time in the state, and then a distance from it.
+Int128 RequestBuilder::make_time(fbs::TimeKind kind, const std::string& name, std::int64_t unit_ns) {
+  if (random_.percent(habits_.edge_rate)) return edge_number(INT64_MIN, INT64_MAX);
+
+  Draw origin(*this, name_id(name), Draw::Role::amount);
+  origin.offer("present", 8, kind == fbs::TimeKind::time ? context_.now_ns / unit_ns : 0);
+  origin.offer_bounds(unit_ns == 1 ? 1 : 0.3);
+  origin.offer_copies(name, [&](const nlohmann::json& value) {
+    const bool is_alike = time_kind_of(value) == kind && number_in(value) != 0;
+    const bool is_near = value.is_number_integer() && *number_in(value) > context_.now_ns / unit_ns / 2;
+    return is_alike || (is_near && kind == fbs::TimeKind::time) ? 3.0 : 0.0;
+  });
+  const Draw::Candidate winner = origin.finish();
+  const Int128 start =
+      winner.copy != nullptr ? *number_in(*winner.copy) / (winner.copy->is_string() ? unit_ns : 1) : winner.number;
+
+  Draw distance(*this, static_cast<std::uint32_t>(winner.choice), Draw::Role::amount);
+  distance.offer("same", winner.is_new ? 1 : 4, 0);
+  distance.offer("just after", 0.3, 1);
+  distance.offer("just before", 0.3, -1);
+  for (const std::int64_t span_s : {1, 60, 3600, 86'400, 7 * 86'400}) {
+    const Int128 span = Int128{span_s} * (1 + random_.below(3)) * 1'000'000'000 / unit_ns;
+    distance.offer(static_cast<std::uint64_t>(span_s), 2, span);
+    distance.offer(static_cast<std::uint64_t>(-span_s), 0.15, -span);
+  }
+  return start + distance.finish().number;
 }
 
 Int128 RequestBuilder::make_number(const fbs::Type& type, const std::string& name) {

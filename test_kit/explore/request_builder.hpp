@@ -97,6 +97,9 @@ class RequestBuilder {
   [[nodiscard]] nlohmann::json make_enum(const fbs::Type& type, const std::string& name);
   [[nodiscard]] nlohmann::json make_string(const std::string& name);
   [[nodiscard]] Int128 make_number(const fbs::Type& type, const std::string& name);
+  /// Returns a time or a duration, in units of `unit_ns`.
+  [[nodiscard]] Int128 make_time(fbs::TimeKind kind, const std::string& name, std::int64_t unit_ns);
+  [[nodiscard]] Int128 make_integer(const fbs::Type& type, const std::string& name);
   /// The unusual identifiers start at `first + gap`.
   void offer_identifiers(Draw& draw, std::uint64_t first, std::uint64_t count, std::uint64_t gap = 1001);
   void offer_amounts(Draw& draw, const fbs::Type& type, bool is_generous);

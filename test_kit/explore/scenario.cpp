@@ -9,6 +9,7 @@
 #include <set>
 
 #include "base/text.hpp"
+#include "lockstep/time.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/genesis.hpp"
 
@@ -67,11 +68,23 @@ std::size_t Scenario::requests() const {
   return static_cast<std::size_t>(std::ranges::count(steps, Action::Kind::request, &Step::kind));
 }
 
+fbs::TimeKind time_kind_of(const nlohmann::json& value) {
+  const auto* const text = value.get_ptr<const std::string*>();
+  if (text == nullptr) return fbs::TimeKind::none;
+  return parse_time(*text)       ? fbs::TimeKind::time
+         : parse_duration(*text) ? fbs::TimeKind::duration
+                                 : fbs::TimeKind::none;
+}
+
 std::optional<Int128> number_in(const nlohmann::json& value) {
   if (value.is_number_unsigned()) return value.get<std::uint64_t>();
   if (value.is_number_integer()) return value.get<std::int64_t>();
   const auto* const text = value.get_ptr<const std::string*>();
-  if (text == nullptr || std::ranges::count(*text, '.') != 1) return std::nullopt;
+  if (text == nullptr) return std::nullopt;
+  if (const std::optional<Time> time = parse_time(*text)) return time->time_since_epoch().count();
+  if (const std::optional<Duration> duration = parse_duration(*text)) return duration->count();
+  if (std::ranges::count(*text, '.') != 1) return std::nullopt;
+
   std::string digits = *text;
   digits.erase(digits.find('.'), 1);
   std::int64_t units = 0;

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "lockstep/application.hpp"
+#include "lockstep/detail/message_types.hpp"
 #include "lockstep/limits.hpp"
 
 namespace lockstep::explore {
@@ -68,7 +69,9 @@ struct Failure {
   TrapKind trap = TrapKind::none;
 };
 
-/// Returns a JSON integer, or the units of a decimal. Returns nullopt for any other value.
+[[nodiscard]] fbs::TimeKind time_kind_of(const nlohmann::json& value);
+/// Returns a JSON integer, the units of a decimal, or the nanoseconds of a time or a duration. Returns nullopt for any
+/// other value.
 [[nodiscard]] std::optional<Int128> number_in(const nlohmann::json& value);
 /// Calls visit(name, value) for each scalar in a JSON value. `name` is that of the innermost member that contains it.
 void for_each_scalar(nlohmann::json& value, const std::string& name,

@@ -158,7 +158,8 @@ class StateRows::Scan {
     constexpr std::size_t max_string_bytes = 300;
     const StateType& type = reader.type();
     if (const auto text = detail::text_in(type, reader.bytes())) return text->substr(0, max_string_bytes);
-    if (!detail::is_integer(type)) return parse_json(view.json());
+    if (!detail::is_integer(type) || detail::has_time_text(view.descriptor(), view.type()))
+      return parse_json(view.json());
     if (type.kind == std::string_view("fixed")) return view.text();
     const Int128 number = std::clamp<Int128>(detail::load_integer(type, reader.bytes()), INT64_MIN, UINT64_MAX);
     if (number < 0) return static_cast<std::int64_t>(number);

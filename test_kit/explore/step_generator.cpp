@@ -69,7 +69,10 @@ StepGenerator::StepGenerator(const Application& application, const Experience& e
 std::vector<Step> StepGenerator::next(const Moment& moment) {
   now_ns_ = moment.now_ns;
   std::vector<Step> steps;
-  if (random_.percent(moment.has_open_batch ? delay_rate_ / 2 : delay_rate_)) steps.push_back(delay(moment));
+  if (random_.percent(moment.has_open_batch ? delay_rate_ / 2 : delay_rate_)) {
+    steps.push_back(delay(moment));
+    now_ns_ += steps.back().duration_ns;
+  }
   if (moment.due_ns == NextDue::messages_deferred && !moment.has_open_batch && random_.percent(drain_rate_))
     steps.push_back({{.kind = random_.one_of({Action::Kind::end_batch, Action::Kind::advance})}});
   if (random_.percent(failure_rate_))
@@ -101,8 +104,23 @@ Step StepGenerator::delay(const Moment& moment) {
       random_.one_of({second_ns / 1000, second_ns, 60 * second_ns, 3600 * second_ns, day_ns, 31 * day_ns});
   if (random_.percent(30)) duration_ns *= random_.one_of({2, 7, 12});
   if (has_deadline && random_.percent(80)) duration_ns = moment.due_ns - moment.now_ns - (random_.percent(10) ? 1 : 0);
+  if (const auto time_ns = future_time_ns(); time_ns && random_.percent(40))
+    duration_ns = *time_ns - moment.now_ns + random_.one_of({-1, 0, 0, 1});
+
   const bool is_late = moment.has_open_batch || random_.percent(50);
   return {delay_of(is_late ? Action::Kind::skip_time : Action::Kind::advance, duration_ns)};
+}
+
+/// Returns a time of the next year that the state holds. It may be a deadline without a timer.
+std::optional<std::int64_t> StepGenerator::future_time_ns() {
+  std::vector<std::int64_t> times_ns;
+  for (std::size_t age = 0; age < memory_.rows.size(); ++age) {
+    for (const NamedValue& each : memory_.rows.at(age)->values) {
+      const Int128 time_ns = time_kind_of(each.value) == fbs::TimeKind::time ? *number_in(each.value) : 0;
+      if (time_ns > now_ns_ && time_ns - now_ns_ < 400 * day_ns) times_ns.push_back(static_cast<std::int64_t>(time_ns));
+    }
+  }
+  return times_ns.empty() ? std::nullopt : std::optional(random_.pick(times_ns));
 }
 
 Step StepGenerator::last(const Moment& moment) {
@@ -349,12 +367,12 @@ std::vector<Trial> StepGenerator::trials() const {
 // The program's own generator.
 
 /// Returns a random value with this name, or null.
-const nlohmann::json* StepGenerator::earlier_value(std::string_view field, bool (nlohmann::json::*accepts)() const) {
+const nlohmann::json* StepGenerator::earlier_value(std::string_view field, bool (*accepts)(const nlohmann::json&)) {
   const nlohmann::json* chosen = nullptr;
   Lottery lottery(random_);
   const auto search = [&](const Precedent& precedent) {
     for (const NamedValue& each : precedent.values)
-      if (each.name == field && (each.value.*accepts)() && lottery.enter(1)) chosen = &each.value;
+      if (each.name == field && accepts(each.value) && lottery.enter(1)) chosen = &each.value;
   };
   for (const auto& request : memory_.requests) search(*request);
   for (const Attempt& attempt : attempts_)
@@ -364,12 +382,14 @@ const nlohmann::json* StepGenerator::earlier_value(std::string_view field, bool 
 }
 
 std::optional<std::uint64_t> StepGenerator::earlier_number(std::string_view field) {
-  const nlohmann::json* const value = earlier_value(field, &nlohmann::json::is_number_integer);
+  const nlohmann::json* const value = earlier_value(field, [](const nlohmann::json& each) {
+    return each.is_number_integer() || time_kind_of(each) != fbs::TimeKind::none;
+  });
   return value != nullptr ? std::optional(static_cast<std::uint64_t>(*number_in(*value))) : std::nullopt;
 }
 
 std::optional<std::string> StepGenerator::earlier_string(std::string_view field) {
-  const nlohmann::json* const value = earlier_value(field, &nlohmann::json::is_string);
+  const nlohmann::json* const value = earlier_value(field, [](const nlohmann::json& each) { return each.is_string(); });
   return value != nullptr ? std::optional(value->get<std::string>()) : std::nullopt;
 }
 

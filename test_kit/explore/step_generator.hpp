@@ -103,6 +103,7 @@ class StepGenerator final : private Generator {
   };
 
   [[nodiscard]] Step delay(const Moment& moment);
+  [[nodiscard]] std::optional<std::int64_t> future_time_ns();
   [[nodiscard]] Step make_request();
   [[nodiscard]] std::optional<Step> repeat_request();
   void collect_candidates();
@@ -112,9 +113,10 @@ class StepGenerator final : private Generator {
   void choose_other_precedent(std::uint32_t message_type);
   [[nodiscard]] RequestBuilder builder_for(Step& request);
   void note_if_successful(const Attempt& attempt);
-  [[nodiscard]] const nlohmann::json* earlier_value(std::string_view field, bool (nlohmann::json::*accepts)() const);
+  [[nodiscard]] const nlohmann::json* earlier_value(std::string_view field, bool (*accepts)(const nlohmann::json&));
 
   std::uint64_t below(std::uint64_t bound) override { return random_.below(bound); }
+  Time now() const override { return Time(Duration(now_ns_)); }
   std::optional<std::uint64_t> earlier_number(std::string_view field) override;
   std::optional<std::string> earlier_string(std::string_view field) override;
   void act_as(Principal principal) override { custom_principal_ = principal; }

@@ -63,6 +63,11 @@ def test_a_planted_bug_is_found_shrunk_and_saved(bug, rounds):
         fails(1, [title], program, "verify", "--invariants", "--data", failure["data"])
 
 
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_handlers_that_accept_only_certain_times_are_reached(seed):
+    run(planted("rooms"), "dev", "explore", "--seed", str(seed), "--runs", "1000", "--strict")
+
+
 @pytest.mark.parametrize("name", sorted({name for name, _ in bugs.values()}))
 def test_a_fixed_application_passes(name):
     report = explore(planted(name), runs=900)

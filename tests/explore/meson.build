@@ -4,7 +4,7 @@ planted_options = {'dependencies': [tools_dep, actor_code_dep], 'cpp_args': '-fs
 broker = executable('broker', 'broker.cpp', custom_target(input: 'broker.fbs', kwargs: compile_schema), kwargs: planted_options)
 
 # These applications are compiled as one unit. Each program starts at the NAME_main() of one of them.
-planted_names = ['agency', 'arena', 'courier', 'faulty', 'shop', 'tickets']
+planted_names = ['agency', 'arena', 'courier', 'faulty', 'rooms', 'shop', 'tickets']
 planted_sources = []
 foreach name : planted_names
   planted_sources += [name + '.cpp', custom_target(input: name + '.fbs', kwargs: compile_schema)]

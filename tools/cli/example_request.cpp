@@ -26,6 +26,8 @@ void write_value(JsonWriter& json, const fbs::Type& type, int depth) {
   if (type.enumeration != nullptr && !type.enumeration->values.empty())
     return json.string(type.enumeration->values.front().name);
   if (type.kind == fbs::Kind::string) return json.string("example");
+  if (type.time_kind == fbs::TimeKind::time) return json.string("2040-01-01T12:00:00Z");
+  if (type.time_kind == fbs::TimeKind::duration) return json.string("PT1M");
   json.verbatim(type.kind == fbs::Kind::boolean ? "false" : "1");
 }
 

@@ -73,6 +73,7 @@ concept IsErased = requires { typename T::Erased; };
 /// A scalar argument must be of the same kind as the field and no wider.
 template <class Arg, class Field>
 concept ScalarFits = std::same_as<Arg, Field> || std::same_as<typename DecimalOf<Arg>::type, Field> ||
+                     (IsChronoField<Field> && std::convertible_to<Arg, Field>) ||
                      (std::is_integral_v<Arg> && std::is_integral_v<Field> && !std::same_as<Arg, bool> &&
                       !std::same_as<Field, bool> && sizeof(Arg) <= sizeof(Field)) ||
                      (std::is_floating_point_v<Arg> && std::is_floating_point_v<Field> && sizeof(Arg) <= sizeof(Field));

@@ -33,6 +33,10 @@ enum class Kind : std::uint8_t {
   flexbuffer,
 };
 
+/// What a signed integer without `enumeration` means if it has one of the types `lockstep.Time` and
+/// `lockstep.Duration`.
+enum class TimeKind : std::uint8_t { none, time, duration };
+
 struct Type {
   Kind kind = Kind::string;
   std::uint32_t bytes = 4;  ///< Size within a table, struct or vector.
@@ -40,6 +44,7 @@ struct Type {
   const Object* object = nullptr;     ///< Set for a struct, a table and a nested buffer.
   const Enum* enumeration = nullptr;  ///< Set for an enum, a union and a union's tag.
   std::uint32_t decimals = 0;         ///< N for a `lockstep.DecimalN`, which is a signed integer without `enumeration`.
+  TimeKind time_kind = TimeKind::none;
 
   [[nodiscard]] bool is_inline() const { return kind <= Kind::structure; }
 };
@@ -78,6 +83,7 @@ struct Enum {
   std::vector<Value> values;
   bool bit_flags = false;
   std::uint32_t decimals = 0;  ///< N for a `lockstep.DecimalN`.
+  TimeKind time_kind = TimeKind::none;
 
   /// Returns null if no value has these bits.
   [[nodiscard]] const Value* find(std::uint64_t bits) const;

@@ -18,8 +18,12 @@
 
 namespace lockstep::detail {
 
+/// See ChronoField in schema_types.hpp.
 template <class Field>
-inline constexpr bool is_scalar_field = std::is_arithmetic_v<Field> || std::is_enum_v<Field>;
+concept IsChronoField = requires { typename Field::ChronoValue; };
+
+template <class Field>
+inline constexpr bool is_scalar_field = std::is_arithmetic_v<Field> || std::is_enum_v<Field> || IsChronoField<Field>;
 
 template <class Create>
 class ScalarTable;
@@ -73,7 +77,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
       return true;
     } else {
       Field value;
-      std::memset(&value, 0xFF, sizeof value);
+      std::memset(static_cast<void*>(&value), 0xFF, sizeof value);
       return value;
     }
   }

@@ -41,6 +41,10 @@ class SchemaMerger {
   }
 
   std::vector<std::byte> finish() {
+    // The lockstep.fbs of version 0.6.0 lacks these two. A program that uses only its decimals keeps its manifest.
+    for (const std::string_view name : {"lockstep.Time", "lockstep.Duration"})
+      if (!has_field_of_type(name)) enums_.erase(name);
+
     const auto objects = copy_all(objects_);
     const auto enums = copy_all(enums_);
     reflection::FinishSchemaBuffer(out_, reflection::CreateSchema(out_, objects, enums));
@@ -51,6 +55,13 @@ class SchemaMerger {
  private:
   template <class Definition>
   using ByName = std::map<std::string_view, std::pair<const reflection::Schema*, const Definition*>>;
+
+  [[nodiscard]] bool has_field_of_type(std::string_view type_name) const {
+    for (const auto& [name, source] : objects_)
+      for (const reflection::Field* field : *source.second->fields())
+        if (definition_name(*source.first, *field->type()) == type_name) return true;
+    return false;
+  }
 
   template <class Definition>
   Offset<flatbuffers::Vector<Offset<Definition>>> copy_all(const ByName<Definition>& definitions) {

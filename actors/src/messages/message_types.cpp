@@ -109,6 +109,9 @@ class SchemaLoader {
     enumeration.bit_flags = attribute(from, "bit_flags") != nullptr;
     for (std::uint32_t decimals = 1; decimals <= 18; ++decimals)
       if (from.name()->string_view() == "lockstep.Decimal" + std::to_string(decimals)) enumeration.decimals = decimals;
+    if (from.name()->string_view() == "lockstep.Time") enumeration.time_kind = TimeKind::time;
+    if (from.name()->string_view() == "lockstep.Duration") enumeration.time_kind = TimeKind::duration;
+
     for (const reflection::EnumVal* value : *from.values()) {
       std::optional<Type> member = Type{};
       if (const auto* type = value->union_type(); type != nullptr && base_type_of(*type) == reflection::Obj)
@@ -158,6 +161,9 @@ class SchemaLoader {
     const auto bytes = static_cast<std::uint32_t>(flatbuffers::GetTypeSize(base));
     if (base == reflection::Long && enumeration != nullptr && enumeration->decimals != 0)
       return Type{.kind = Kind::signed_integer, .bytes = bytes, .alignment = bytes, .decimals = enumeration->decimals};
+    if (base == reflection::Long && enumeration != nullptr && enumeration->time_kind != TimeKind::none)
+      return Type{
+          .kind = Kind::signed_integer, .bytes = bytes, .alignment = bytes, .time_kind = enumeration->time_kind};
     return Type{.kind = scalar_kind(base), .bytes = bytes, .alignment = bytes, .enumeration = enumeration};
   }
 

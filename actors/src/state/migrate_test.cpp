@@ -150,7 +150,7 @@ TEST_CASE("a number is converted only if its new type is wider") {
   CHECK(converted<double>(0.5F) == "{value: 0.5}");
   CHECK(converted<Optional<int64_t>>(7) == "{value: 7}");
   CHECK(converted<Fixed<4>>(Fixed<2>::of_units(-150)) == "{value: -1.5000}");
-  CHECK(converted<std::chrono::milliseconds>(std::chrono::seconds(3)) == "{value: 3000}");
+  CHECK(converted<std::chrono::milliseconds>(std::chrono::seconds(3)) == "{value: PT3S}");
   CHECK(converted<Fixed<4>>(Fixed<2>::of_units(INT64_MAX / 99)).contains("overflows"));
   CHECK(converted<int16_t>(7).starts_with("rejected: state field value cannot be converted from int32 to int16"));
   CHECK(converted<std::uint64_t>(7).starts_with("rejected"));

@@ -5,10 +5,10 @@
 
 #include <algorithm>
 #include <charconv>
-#include <chrono>
 #include <cmath>
 #include <cstring>
 
+#include "actors/src/time_text.hpp"
 #include "base/json_writer.hpp"
 #include "base/text.hpp"
 #include "lockstep/actor_index.hpp"
@@ -107,43 +107,37 @@ std::string take_real(std::string_view& text) {
 }
 
 constexpr std::int64_t ns_per_second = 1'000'000'000;
-constexpr std::int64_t ns_per_day = 86'400 * ns_per_second;
 
-/// Returns the length of a time point's tick, or 0 if the type cannot be shown as a date.
+/// Returns the length of a tick of a time point or a duration. Returns 0 for another type, and for a tick that is not a
+/// whole number of nanoseconds.
 std::int64_t tick_ns(const StateDescriptor& descriptor, const StateType& type) {
-  if (type.kind != "time_point" || type.bytes > 8 || !is_integer(stored_type(descriptor, type))) return 0;
-  const StateType& duration = descriptor.type(type.parts[0]);
+  const StateType& duration = type.kind == "time_point" ? descriptor.type(type.parts[0]) : type;
+  if (duration.kind != "duration" || type.bytes > 8 || !is_integer(stored_type(descriptor, type))) return 0;
+
   const auto numerator = static_cast<std::int64_t>(duration.parameter >> 32);
   const auto denominator = static_cast<std::int64_t>(duration.parameter & UINT32_MAX);
-  if (duration.kind != "duration" || denominator == 0 || ns_per_second % denominator != 0) return 0;
-  return numerator * (ns_per_second / denominator);
+  return denominator != 0 && ns_per_second % denominator == 0 ? numerator * (ns_per_second / denominator) : 0;
 }
 
-/// Removes a time point from the start of `text`, and returns its stored bytes. It is a number of ticks, or a date as
-/// date_text() prints it.
-std::string take_time_point(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
-  const std::int64_t tick = tick_ns(descriptor, type);
+/// Removes a time point or a duration from the start of `text`, and returns its stored bytes. It is a number of ticks,
+/// or RFC 3339 text.
+std::string take_time(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
+  const StateType& stored = stored_type(descriptor, type);
   std::string_view rest = text;
   const std::string_view word = take_before(rest, " ,}]");
-  if (tick == 0 || !word.contains('T')) return take_integer(descriptor, stored_type(descriptor, type), text);
+  if (word.find_first_not_of("-0123456789") == std::string_view::npos) return take_integer(descriptor, stored, text);
   text = rest;
-  const auto number = [word](std::size_t first, std::size_t length) {
-    const std::string_view digits = word.substr(std::min(first, word.size()), length);
-    std::uint32_t value = 0;
-    std::from_chars(std::to_address(digits.begin()), std::to_address(digits.end()), value);
-    return value;
-  };
-  const std::chrono::year_month_day date{std::chrono::year(static_cast<int>(number(0, 4))),
-                                         std::chrono::month(number(5, 2)), std::chrono::day(number(8, 2))};
-  const Int128 days = date.ok() ? std::chrono::sys_days(date).time_since_epoch().count() : 0;
-  const Int128 seconds = number(11, 2) * 3600 + number(14, 2) * 60 + number(17, 2);
-  const Int128 ticks = (days * ns_per_day + seconds * ns_per_second + number(20, 9)) / tick;
+
+  const bool is_duration = type.kind == "duration";
+  const std::optional<Int128> ns = is_duration ? parse_duration_ns(word) : parse_time_ns(word);
+  const std::int64_t tick = tick_ns(descriptor, type);
+  const Int128 ticks = ns.value_or(0) / tick;
   std::string bytes(reinterpret_cast<const char*>(&ticks), type.bytes);
-  // Convert the result back to text and compare it with the input. This detects invalid dates and overflow.
-  if (date_text(descriptor, type, bytes) == word) return bytes;
-  const std::string epoch(type.bytes, '\0');
-  throw StateError(fmt::format("'{}' is not a valid time; write it like {}, or as a number of ticks", word,
-                               *date_text(descriptor, type, epoch)));
+  if (load_integer(stored, bytes) * tick == ns) return bytes;
+
+  throw StateError(fmt::format("'{}' is not a valid {}; write it like {}, or as a number of ticks", word,
+                               is_duration ? "duration" : "time",
+                               *time_value_text(descriptor, type, std::string(type.bytes, '\0'))));
 }
 
 std::uint64_t part_count(const StateType& type) {
@@ -234,22 +228,17 @@ std::string scalar_json(const StateType& type, std::string_view bytes) {
   return hex_json(bytes);
 }
 
-std::optional<std::string> date_text(const StateDescriptor& descriptor, const StateType& type, std::string_view bytes) {
-  using namespace std::chrono;
+bool has_time_text(const StateDescriptor& descriptor, const StateType& type) {
+  return tick_ns(descriptor, type) != 0;
+}
+
+std::optional<std::string> time_value_text(const StateDescriptor& descriptor, const StateType& type,
+                                           std::string_view bytes) {
   const std::int64_t tick = tick_ns(descriptor, type);
   if (tick == 0) return std::nullopt;
-  constexpr Int128 first_day = sys_days(0y / 1 / 1).time_since_epoch().count();
-  constexpr Int128 end_day = sys_days(10000y / 1 / 1).time_since_epoch().count();
-  const Int128 time_ns = load_integer(stored_type(descriptor, type), bytes) * tick;
-  if (time_ns < first_day * ns_per_day || time_ns >= end_day * ns_per_day) return std::nullopt;
-  // Count from the year 0, so that the divisions round down before 1970 too.
-  const Int128 elapsed_ns = time_ns - first_day * ns_per_day;
-  const year_month_day date{sys_days(days(static_cast<int>(first_day + elapsed_ns / ns_per_day)))};
-  const hh_mm_ss time{nanoseconds(static_cast<std::int64_t>(elapsed_ns % ns_per_day))};
-  const std::string fraction = tick % ns_per_second == 0 ? "" : fmt::format(".{:09}", time.subseconds().count());
-  return fmt::format("{:04}-{:02}-{:02}T{:02}:{:02}:{:02}{}Z", static_cast<int>(date.year()),
-                     static_cast<unsigned>(date.month()), static_cast<unsigned>(date.day()), time.hours().count(),
-                     time.minutes().count(), time.seconds().count(), fraction);
+
+  const Int128 ns = load_integer(stored_type(descriptor, type), bytes) * tick;
+  return type.kind == "duration" ? format_duration_ns(ns) : format_time_ns(ns, tick % ns_per_second != 0);
 }
 
 std::string hex_json(std::string_view bytes) {
@@ -288,7 +277,7 @@ void append_nested_string(std::string_view text, std::string& bytes) {
 std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
   const StateType& stored = stored_type(descriptor, type);
   skip_spaces(text);
-  if (is_integer(stored) && type.kind == "time_point") return take_time_point(descriptor, type, text);
+  if (has_time_text(descriptor, type)) return take_time(descriptor, type, text);
   if (is_integer(stored)) return take_integer(descriptor, stored, text);
   if (stored.kind == "float") return stored.bytes == sizeof(float) ? take_real<float>(text) : take_real<double>(text);
   if (stored.is_string()) return take_string(text, "]");

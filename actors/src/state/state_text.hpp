@@ -26,11 +26,12 @@ namespace lockstep::detail {
 /// These functions format a number or a String as plain text or as JSON.
 [[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);
 [[nodiscard]] std::string scalar_json(const StateType& type, std::string_view bytes);
-/// Formats a time point as an exact date in UTC, such as 2026-01-07T10:00:03.250000000Z. Every clock is taken to count
-/// from 1970. Returns nullopt for another type, for a tick that is not a whole number of nanoseconds, and for a year
-/// outside 0 to 9999.
-[[nodiscard]] std::optional<std::string> date_text(const StateDescriptor& descriptor, const StateType& type,
-                                                   std::string_view bytes);
+/// Returns true for a time point or a duration whose tick is a whole number of nanoseconds.
+[[nodiscard]] bool has_time_text(const StateDescriptor& descriptor, const StateType& type);
+/// Formats such a value as lockstep/time.hpp does. Every clock is taken to count from 1970. Returns nullopt for another
+/// type, and for a year outside 0 to 9999.
+[[nodiscard]] std::optional<std::string> time_value_text(const StateDescriptor& descriptor, const StateType& type,
+                                                         std::string_view bytes);
 /// Returns {"hex": DIGITS}, which stands for bytes that are not text.
 [[nodiscard]] std::string hex_json(std::string_view bytes);
 

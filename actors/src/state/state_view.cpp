@@ -81,8 +81,8 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
     return event.type + ' ' + event.json;
   }
   if (reader.is_scalar()) {
-    const auto date = detail::date_text(view.descriptor(), view.type(), reader.bytes());
-    return date ? *date : detail::scalar_text(reader.type(), reader.bytes());
+    const auto time = detail::time_value_text(view.descriptor(), view.type(), reader.bytes());
+    return time ? *time : detail::scalar_text(reader.type(), reader.bytes());
   }
   if (reader.kind() == StateKind::optional)
     return reader.size() == 0 ? "none" : text_of(reader.at(0)->value, limit, walk);
@@ -106,10 +106,14 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
   return is_struct || is_numbered || reader.is_map() ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
 }
 
-void write_json(JsonWriter& json, const StateView& view, StateWalk& walk);
+struct JsonWalk : StateWalk {
+  StateView::Times times;
+};
+
+void write_json(JsonWriter& json, const StateView& view, JsonWalk& walk);
 
 /// Writes an element of a container. It is wrapped in an object if it has a key or a number.
-void write_element(JsonWriter& json, const StateReader& container, const StateEntry& entry, StateWalk& walk) {
+void write_element(JsonWriter& json, const StateReader& container, const StateEntry& entry, JsonWalk& walk) {
   if (container.is_set()) return write_json(json, *entry.key, walk);
   const StateKind kind = container.kind();
   if (!entry.key && kind != StateKind::pool && kind != StateKind::stream) return write_json(json, entry.value, walk);
@@ -126,7 +130,7 @@ void write_element(JsonWriter& json, const StateReader& container, const StateEn
   json.end_object();
 }
 
-void write_json(JsonWriter& json, const StateView& view, StateWalk& walk) {
+void write_json(JsonWriter& json, const StateView& view, JsonWalk& walk) {
   const StateReader reader(view, walk);
   if (reader.kind() == StateKind::event) {
     const DecodedEvent event = view.descriptor().decode_event(reader.bytes());
@@ -135,6 +139,8 @@ void write_json(JsonWriter& json, const StateView& view, StateWalk& walk) {
     json.key("fields").verbatim(event.json);
     json.end_object();
   } else if (reader.is_scalar()) {
+    const auto time = detail::time_value_text(view.descriptor(), view.type(), reader.bytes());
+    if (time && walk.times == StateView::Times::as_text) return json.string(*time);
     json.verbatim(detail::scalar_json(reader.type(), reader.bytes()));
   } else if (reader.kind() == StateKind::optional) {
     if (reader.size() == 0) return json.verbatim("null");
@@ -363,8 +369,8 @@ std::string StateView::text(std::uint64_t limit) const {
   return text_of(*this, limit, walk);
 }
 
-std::string StateView::json() const {
-  StateWalk walk;
+std::string StateView::json(Times times) const {
+  JsonWalk walk{{}, times};
   std::string text;
   JsonWriter json(text, spaced_json);
   write_json(json, *this, walk);

@@ -83,7 +83,7 @@ TEST_CASE("a state view prints values and explains invalid paths") {
   CHECK(view["bids"].json() == R"([{"key": {"price": 19.50}, "value": 1950}, {"key": {"price": -0.05}, "value": -5}])");
   CHECK(view["pool"].json().starts_with(R"([{"index": 0, "generation": 1, "value": 1950}, )"));
   CHECK(view["tokens"].json().starts_with(R"([{"key": {"hex": "225dff"}, "value": 1}, {"key": "customer -5")"));
-  CHECK(view.json().ends_with(R"("last": null, "limits": [0, 0], "tree": {"children": []}})"));
+  CHECK(view.json().ends_with(R"("last": null, "limits": ["PT0S", "PT0S"], "tree": {"children": []}})"));
   CHECK(view["tokens"].entries()[0].path() == R"(["\"]\xff"])");
   CHECK(view[R"(tokens["\"]\xff"])"].as<bool>());
   CHECK(!view.locate(view["list[1]"].offset() + 2).value().in_value);
@@ -106,6 +106,7 @@ TEST_CASE("a state view prints time points as exact dates, which paths accept") 
     Map<Instant, std::int64_t> instants;
     Vector<sys_seconds> whole;
     sys_time<duration<std::int64_t, std::ratio<1, 3>>> thirds;
+    Map<seconds, std::int64_t> waits;
   };
   StandaloneArena memory(std::uint64_t{4} << 20);
   std::byte* const block = memory.arena().at(memory.arena().allocate(sizeof(ActorHeader) + sizeof(Times)));
@@ -114,6 +115,7 @@ TEST_CASE("a state view prints time points as exact dates, which paths accept") 
     times.instants[Instant(nanoseconds(ns))] = ns;
   for (const sys_seconds each : {sys_seconds(253'402'300'799s), sys_seconds(253'402'300'800s), sys_seconds::min()})
     times.whole.push_back(each);
+  times.waits[90min] = 1;
   memory.commit();
   const auto image = memory.copy_image();
   const StateDescriptor descriptor = describe_state<Times>();
@@ -124,7 +126,12 @@ TEST_CASE("a state view prints time points as exact dates, which paths accept") 
         "2024-02-29T12:00:00.000000001Z: 1709208000000000001, 2262-04-11T23:47:16.854775807Z: 9223372036854775807}");
   CHECK(view["whole"].text() == "[9999-12-31T23:59:59Z, 253402300800, -9223372036854775808]");
   CHECK(view["thirds"].text() == "0");
-  CHECK(view["whole[0]"].json() == "253402300799");
+  CHECK(view["whole[0]"].json(StateView::Times::as_ticks) == "253402300799");
+  CHECK(view["whole[0]"].json() == R"("9999-12-31T23:59:59Z")");
+  CHECK(view["instants[2024-02-29T13:00:00.000000001+01:00]"].text() == "1709208000000000001");
+  CHECK(view["waits"].text() == "{PT1H30M: 1}");
+  CHECK(view["waits[PT90M]"].text() == "1");
+  CHECK(error_of(view, "waits[PT0.5S]").contains("is not a valid duration"));
   for (const StateEntry& entry : view["instants"].entries())
     CHECK(view[entry.path("instants")].offset() == entry.value.offset());
   CHECK(view["instants[-1]"].text() == "-1");

@@ -2,9 +2,11 @@
 """Converts calls to paths and JSON, and JSON to replies."""
 
 import base64
+import datetime
 import decimal
 import functools
 import json
+import re
 import uuid
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
@@ -21,8 +23,8 @@ class _TypeAndBody(NamedTuple):
 
 
 class Reply(_TypeAndBody):
-    """An actor's reply: the tuple of `type` and `body`, which are None if it sent none. In `body`, 64-bit integers and
-    decimals are strings. `seq` is the request's sequence number, for `replay trace`. A query has none."""
+    """An actor's reply: the tuple of `type` and `body`, which are None if it sent none. In `body`, 64-bit integers,
+    decimals and times are strings. `seq` is the request's sequence number, for `replay trace`. A query has none."""
 
     seq: int | None = None
 
@@ -55,7 +57,32 @@ def _encode_decimal(value: decimal.Decimal) -> str:
     return text.rstrip("0").rstrip(".") if "." in text else text
 
 
+def _encode_duration(value: datetime.timedelta) -> str:
+    length = abs(value)
+    sign = "-" if length != value else ""
+    return f"{sign}P{length.days}DT{length.seconds}.{length.microseconds:06}S"
+
+
+def decode_duration(text: str) -> datetime.timedelta:
+    """Decodes a duration as a node prints it. Drops what is less than a microsecond."""
+    parts = re.fullmatch(r"(-?)PT(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6})\d*)?S)?", text)
+    if parts is None:
+        raise ValueError(f"the member sent the invalid duration {text!r}")
+
+    sign, hours, minutes, seconds, fraction = parts.groups("0")
+    length = datetime.timedelta(
+        hours=int(hours), minutes=int(minutes), seconds=int(seconds), microseconds=int(fraction.ljust(6, "0"))
+    )
+    return -length if sign else length
+
+
 def _encode_value(value: object) -> str:
+    if isinstance(value, datetime.datetime):
+        if value.utcoffset() is None:
+            raise TypeError(f"the time {value} has no zone; give it a tzinfo, such as datetime.UTC")
+        return value.astimezone(datetime.UTC).isoformat()
+    if isinstance(value, datetime.timedelta):
+        return _encode_duration(value)
     if isinstance(value, decimal.Decimal):
         return _encode_decimal(value)
     if not isinstance(value, (bytes, bytearray, memoryview)):

@@ -6,6 +6,7 @@ The annotations of a generated class drive the conversion. Each member of a unio
 import base64
 import contextlib
 import dataclasses
+import datetime
 import enum
 import functools
 import math
@@ -18,7 +19,7 @@ from typing import Annotated, Any, ClassVar, Generic, Literal, NamedTuple, Self,
 from ._async_client import AsyncClient, AsyncSubscription, AsyncWatch
 from ._client import Client, Subscription, Watch
 from ._errors import Error, RequestFailed
-from ._messages import Reply, StreamItem
+from ._messages import Reply, StreamItem, decode_duration
 
 Body = TypeVar("Body", covariant=True)
 Source = TypeVar("Source", Subscription, Watch)
@@ -297,7 +298,7 @@ def _tag_of(field: _Field, value: object) -> str:
 
 
 def _encode(value: object) -> object:
-    """Converts a value for Client, which handles bytes and decimals."""
+    """Converts a value for Client, which handles bytes, decimals and times."""
     match value:
         case Message():
             return _encode_message(value)
@@ -343,6 +344,10 @@ def _decode_element(field: _Field, value: Any, tag: str | None) -> object:
         return frozenset(map(typing.get_args(wanted)[0], str.split(value)))
     if wanted is bytes:
         return base64.b64decode(value, validate=True)
+    if wanted is datetime.datetime:
+        return datetime.datetime.fromisoformat(value)
+    if wanted is datetime.timedelta:
+        return decode_duration(value)
     if wanted is str and not isinstance(value, str):
         return base64.b64decode(value["base64"]).decode(errors="surrogateescape")
     if issubclass(wanted, Message):

@@ -23,6 +23,7 @@ from __future__ import annotations
 import builtins as _builtins
 import collections.abc as _abc
 import dataclasses as _dataclasses
+import datetime as _datetime
 import decimal as _decimal
 import enum as _enum
 import typing as _typing
@@ -36,6 +37,8 @@ _STRING_FORMATS = {
     "uint64": "int",
     "byte": "bytes",
     "decimal": "_decimal.Decimal",
+    "date-time": "_datetime.datetime",
+    "duration": "_datetime.timedelta",
     "uuid": "_uuid.UUID",
 }
 
@@ -217,6 +220,10 @@ class _Generator:
             return f"_builtins.frozenset([{enumerators}])" if "x-flags" in schema else enumerators
         if schema.get("format") == "decimal":
             return f"_decimal.Decimal({value!r})"
+        if schema.get("format") == "date-time":  # A schema can declare no other default than zero.
+            return "_datetime.datetime.fromtimestamp(0, _datetime.UTC)"
+        if schema.get("format") == "duration":
+            return "_datetime.timedelta()"
         return repr(int(value) if self._type(schema) == "int" else value)
 
     def _bodies(self, alternatives: Iterable[Schema]) -> str:

@@ -7,6 +7,7 @@ import asyncio
 import decimal
 import math
 import sys
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from typing import assert_type
 
@@ -51,6 +52,8 @@ def check_names_and_decimals(shelf: api.ShelfActor) -> None:
         old_item=api.catalog_old_Item(code=4),
         change=api.Note(text="new"),
         change_type="After",
+        listed=datetime(1969, 12, 31, 23, 59, 58, 250, timezone(timedelta(hours=-5))),
+        delays=[timedelta(), timedelta(microseconds=-1), timedelta(days=3, seconds=5.25)],
     )
     with shelf.subscribe("items", start="1-1-1") as items:
         assert next(items).kind == "reset"

@@ -147,8 +147,9 @@ function pathOf(actor: string, key: Key, ...names: string[]): string {
 }
 
 function encode(fields: unknown): string {
-  return JSON.stringify(fields ?? {}, (name, value) => {
-    // Reject NaN and infinity. JSON.stringify() would write them as null, which the node treats as an absent field.
+  return JSON.stringify(fields ?? {}, function (name, value) {
+    // JSON.stringify() would write these values as null, which the node treats as an absent field.
+    if (value === null && this[name] instanceof Date) throw new RangeError(`the field '${name}' is an invalid Date`);
     if (typeof value === "number" && !Number.isFinite(value))
       throw new RangeError(`the field '${name}' is ${value}, but must be a finite number`);
     return typeof value === "bigint" ? String(value) : value;

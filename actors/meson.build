@@ -29,6 +29,7 @@ actors_sources = files(
   'src/messages/message_types.cpp',
   'src/messages/timers.cpp',
   'src/state/arena_check.cpp',
+  'src/state/hosted_saver.cpp',
   'src/state/state_converter.cpp',
   'src/state/state_copier.cpp',
   'src/state/state_reader.cpp',

@@ -50,6 +50,7 @@ struct Sum {
   }
   void apply(const Bump& bump) { total += factor * static_cast<int>(bump.amount()); }
   void apply(const Count&) {}
+  [[nodiscard]] int checksum() const { return total; }
 
   int total;
 };

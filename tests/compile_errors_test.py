@@ -303,13 +303,19 @@ CASES = {
     "hosted_many_changes": ("at most 256 types", hosted("Step, ", "Step, " * 256)),
     "hosted_change_with_string": ("make it a message of the schema", hosted("FixedString<8>", "String")),
     "hosted_checksum": ("checksum.. would never be called", hosted("checksum() const", "checksum()")),
+    "hosted_without_result": (
+        r"an apply\(\) returns nothing.* checksum\(\) .*generated IDs",
+        hosted("std::uint64_t checksum() const;").replace("void apply(const Step&)", "int apply(const Step&)"),
+    ),
     "hosted_pointer_result": (
         "cannot be hashed",
         hosted("std::uint64_t checksum() const;").replace("void apply", "int* apply"),
     ),
     "hosted_exact_save": (
         "an exact save is verified with checksum",
-        hosted("std::uint64_t checksum() const;", "static constexpr auto save_mode = SaveMode::exact;"),
+        hosted("std::uint64_t checksum() const;", "static constexpr auto save_mode = SaveMode::exact;").replace(
+            "void apply", "int apply"
+        ),
     ),
     "hosted_save_mode": ("save_mode would be ignored", hosted("changes_per_save", "save_mode")),
     "hosted_undo": ("undo.. would never be called", hosted("static", "void undo(); static")),

@@ -11,9 +11,9 @@
 ///       void save(Saved&) const;                         // Gets a newly constructed Saved.
 ///       Fills apply(const Add&);                         // The result is hashed.
 ///       void apply(const Cancel&);
+///       std::uint64_t checksum() const;                  // Optional if each apply() has a result that is hashed.
 ///
 ///       // Optional members.
-///       std::uint64_t checksum() const;                  // Runs after each change.
 ///       void commit();                                   // The changes so far are final.
 ///       void undo();                                     // Reverts the changes since commit().
 ///       static constexpr auto save_mode = lockstep::SaveMode::exact;
@@ -137,14 +137,10 @@ void destroy_hosted(void* object) {
 }
 
 template <class T>
-std::uint64_t save_hosted(const void* object, std::byte* field) {
+void save_hosted(const void* object, std::byte* zeros) {
   using Saved = typename T::Saved;
-  std::destroy_at(std::launder(reinterpret_cast<Saved*>(field)));
-  std::memset(field, 0, sizeof(Saved));
-  const std::uint64_t bytes_before = Arena::current().header().allocated_bytes;
-  static_cast<const T*>(object)->save(*construct_in_zeros<Saved>(field));
-  clear_padding<HostedState<Saved>>(field, 1);
-  return Arena::current().header().allocated_bytes - bytes_before - Arena::current().outgrown_bytes();
+  static_cast<const T*>(object)->save(*construct_in_zeros<Saved>(zeros));
+  clear_padding<Saved>(zeros, 1);
 }
 
 template <class C>
@@ -161,6 +157,9 @@ consteval ChangeType change_type() {
     static_assert(HashableResult<ResultOf<T, C>> || HasChecksum<T>,
                   "lockstep: the result of apply() has a pointer or a class with private fields, so it cannot be "
                   "hashed; return plain values, or add a public `std::uint64_t checksum() const` that covers it");
+    static_assert(!std::is_void_v<ResultOf<T, C>> || HasChecksum<T> || Declares_checksum<T>,
+                  "lockstep: an apply() returns nothing, so a rebuild that differs would go unnoticed; add a public "
+                  "`std::uint64_t checksum() const` that covers what apply() changes, including generated IDs");
     type.apply = repeat_change<T, C>;
     type.hashes_result = HashableResult<ResultOf<T, C>> && !std::is_void_v<ResultOf<T, C>>;
   }
@@ -239,6 +238,7 @@ consteval HostedType make_hosted_type() {
   }
   if constexpr (has_constructor) type.construct = construct_hosted<T>;
   if constexpr (has_save) type.save = save_hosted<T>;
+  if constexpr (Persistent<Saved>) type.saved_table = state_table<Saved>;
   if constexpr (has_period) {
     static_assert(T::changes_per_save > 0, "lockstep: changes_per_save must be at least 1");
     type.changes_per_save = std::uint32_t{T::changes_per_save};

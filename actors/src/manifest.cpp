@@ -104,6 +104,8 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
       all[fmt::format("access to stream {}", stream.name)] = access_text(stream.access);
     for (const EventType& event : stream.events) all[fmt::format("event {} of {}", event.name, stream.name)] = "listed";
   }
+  // The bytes of a saved form are hashed. Actors without a Hosted do not depend on them, and keep their manifest.
+  if (!actor.hosted.empty()) all["declaration Hosted with saves by value"] = "yes";
   add_upgrade_properties(actor, all);
   return all;
 }

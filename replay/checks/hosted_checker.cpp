@@ -49,7 +49,7 @@ std::string rebuild_difference_text(const detail::Rebuild::Difference& differenc
 
 std::string difference_after_rebuild(const ActorType& type, AsideSaver::Image live, AsideSaver::Image rebuilt) {
   const std::string difference = first_saved_difference(type, live, rebuilt, "a rebuild");
-  return difference.empty() ? "save() writes the same values in another order after a rebuild" : difference;
+  return difference.empty() ? "save() writes the same values in other bytes after a rebuild" : difference;
 }
 
 /// A copy of an actor with objects of its own, as on a node that has restarted.

@@ -19,7 +19,7 @@ std::int64_t surcharge = 0;
 std::int64_t loading_error = 0;
 std::int64_t last_total = 0;
 
-/// Has neither a result nor a checksum, so no hash covers it.
+/// Has no result and a constant checksum, so no hash covers it.
 struct Meter {
   using Saved = std::int64_t;
   using Changes = lockstep::Changes<Bump>;
@@ -27,6 +27,7 @@ struct Meter {
   explicit Meter(const Saved& saved) : total(saved + loading_error) {}
   void save(Saved& saved) const { saved = total; }
   void apply(const Bump& bump) { total += bump.amount() + surcharge; }
+  [[nodiscard]] std::uint64_t checksum() const { return 0; }
 
   std::int64_t total;
 };

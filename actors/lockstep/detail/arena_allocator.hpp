@@ -33,8 +33,6 @@ class ArenaAllocator : public WriteBarrier {
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(BlockRef ref, std::uint32_t bytes) noexcept;
-  /// Returns the total size of those blocks that are still allocated.
-  [[nodiscard]] std::uint64_t outgrown_bytes() const;
 
   /// Returns true if a container should postpone destroying `bytes` of elements until commit, because destroying them
   /// now could fill the undo log.

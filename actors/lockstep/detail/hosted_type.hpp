@@ -127,12 +127,13 @@ struct HostedType {
   std::span<const ChangeType> changes;
   void* (*construct)(const std::byte* field) = nullptr;
   void (*destroy)(void* object) = nullptr;
-  /// Replaces the saved form. Returns the arena memory that the new one has allocated.
-  std::uint64_t (*save)(const void* object, std::byte* field) = nullptr;
+  /// Constructs a saved form in zeroed memory, and fills it. Only HostedSaver calls this function.
+  void (*save)(const void* object, std::byte* zeros) = nullptr;
   std::uint64_t (*checksum)(const void* object) = nullptr;
   /// These two are null unless the class has undo().
   void (*commit)(void* object) = nullptr;
   void (*undo)(void* object) = nullptr;
+  const StateTable& (*saved_table)() = nullptr;  ///< Describes the saved form.
 
   /// Returns a nonzero hash of the object's checksum if the save is exact, and otherwise 0.
   [[nodiscard]] std::uint64_t exact_checksum(const void* object) const;

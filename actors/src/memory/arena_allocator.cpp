@@ -264,12 +264,6 @@ void ArenaAllocator::free_outgrown(BlockRef ref, std::uint32_t bytes) noexcept {
   slot = {ref, bytes, xxh3_64({at(ref), bytes})};
 }
 
-std::uint64_t ArenaAllocator::outgrown_bytes() const {
-  std::uint64_t total = 0;
-  for (const Outgrown& block : outgrown_) total += block.ref.is_null() ? 0 : block_bytes_for(block.bytes);
-  return total;
-}
-
 void ArenaAllocator::check_outgrown() const {
   for (const Outgrown& block : outgrown_) check_unchanged(block);
 }

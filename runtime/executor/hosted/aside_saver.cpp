@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/hosted/aside_saver.hpp"
+#include "actors/src/state/hosted_saver.hpp"
 #include "base/text.hpp"
 #include "lockstep/state_view.hpp"
 
@@ -108,14 +109,8 @@ Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type, std::sp
   const CurrentArena current(arena_);
   for (const detail::HostedField& field : fields) {
     static_cast<void>(arena_.begin_step(type.first_block_bytes()));
-    std::string failure = detail::run_hidden([&] {
-      std::byte* const place = aside.root() + field.offset;
-      const void* object = original == nullptr ? given : current_object_of(*original, field);
-      if (object == nullptr) object = detail::LiveObjects::current(*field.type, place).object;
-      std::memset(place, 0, field.type->log_offset + sizeof(detail::ChangeLog));  // Empties the containers.
-      field.type->save(object, place);
-      arena_.finish_handler();
-    });
+    const void* const object = original == nullptr ? given : current_object_of(*original, field);
+    std::string failure = save_field(*field.type, aside.root() + field.offset, object);
     temporaries_.evict(0);
     if (!failure.empty()) failure.insert(0, "its save() or its constructor ");
     if (!rebuild_failure_.empty()) failure = std::exchange(rebuild_failure_, {});
@@ -130,6 +125,17 @@ Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type, std::sp
     arena_.commit();
   }
   return arena_.image();
+}
+
+/// Saves `object`, or else a rebuilt one, into a field of the buffer. Returns how that has failed, or "".
+std::string AsideSaver::save_field(const detail::HostedType& type, std::byte* field, const void* object) {
+  detail::HostedSaver saver(type, type.log_in(field).saved_bytes);
+  return detail::run_hidden([&] {
+    if (object == nullptr) object = detail::LiveObjects::current(type, field).object;
+    std::memset(field, 0, type.log_offset + sizeof(detail::ChangeLog));  // Empties the containers.
+    saver.save(object, field);
+    arena_.finish_handler();
+  });
 }
 
 ArenaMemory AsideSaver::grow(std::uint32_t, std::uint64_t bytes) {

@@ -44,6 +44,7 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   void copy(const Arena& arena);
   [[nodiscard]] Result<Image> save_fields(const ActorType& type, std::span<const detail::HostedField> fields,
                                           const Actor* original, const void* given = nullptr);
+  [[nodiscard]] std::string save_field(const detail::HostedType& type, std::byte* field, const void* object);
   ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
   void before_rebuild(const detail::Rebuild&) override {}
   void after_rebuild(const detail::Rebuild& rebuild) override;

@@ -9,9 +9,11 @@
 #include <chrono>
 #include <cstdlib>
 #include <ctime>
+#include <optional>
 #include <utility>
 #include <vector>
 
+#include "actors/src/state/hosted_saver.hpp"
 #include "actors/src/trap_landing.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
@@ -206,15 +208,19 @@ TrapKind HostedObjects::replace_saved_form(const Actor& actor, const detail::Hos
   const bool is_exact = field.type->save_mode == SaveMode::exact && selection != Selection::with_history;
   static_cast<void>(arena_.begin_step(actor.type->first_block_bytes()));
   arena_.reserve_capacity(16 * std::uint64_t{actor.header().reserved_units});
+  std::optional<detail::HostedSaver> saver;
   const auto save_and_reload = [&] {
     std::byte* const place = actor.root() + field.offset;
     detail::LiveObject& live = detail::LiveObjects::current(*field.type, place);
     detail::ChangeLog& log = field.type->log_in(place);
+    saver.emplace(*field.type, log.saved_bytes);
     log.restart();
+
     InvocationObserver* const observer = host_.invocation_observer();
     if (observer != nullptr) observer->prepare_stack();
     host_.environment().reset();
-    log.saved_bytes = field.type->save(live.object, place);
+    log.saved_bytes = saver->save(live.object, place);
+    saver.reset();
     if (is_exact) log.checksum = field.type->exact_checksum(live.object);
     arena_.finish_handler();
     if (detail::pending_trap() != TrapKind::none) return;

@@ -4,11 +4,13 @@
 #include <doctest/doctest.h>
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cassert>
 #include <cerrno>
 #include <functional>
 #include <numeric>
 #include <random>
+#include <ranges>
 #include <stdexcept>
 #include <string>
 #include <vector>
@@ -93,6 +95,7 @@ struct Tally {
     total += bump.amount() + errno;
     errno = ERANGE;  // No later change may see this.
   }
+  [[nodiscard]] std::int64_t checksum() const { return total; }
 
   std::int64_t total;
 };
@@ -138,6 +141,96 @@ struct Tickets {
   std::vector<std::uint64_t> apply(const Bump&) { return {++last_ticket}; }
 };
 
+/// Takes its numbers from the same counter, and shows them only in its checksum.
+struct Receipts {
+  using Saved = std::uint64_t;
+  using Changes = lockstep::Changes<Bump>;
+
+  explicit Receipts(const Saved& saved) : last_number(saved) {}
+  void save(Saved& saved) const { saved = last_number; }
+  void apply(const Bump&) { last_number = ++last_ticket; }
+  [[nodiscard]] std::uint64_t checksum() const { return last_number; }
+
+  std::uint64_t last_number;
+};
+
+std::uint32_t filling_seed = 0;
+
+/// Saves the numbers below `count` in each kind of container. `filling_seed` changes how, but not the values.
+struct Catalog {
+  struct Row {
+    std::uint8_t group = 0;
+    std::int64_t number = 0;
+    String name = "a default that needs a block";
+  };
+  struct Saved {
+    Map<std::int64_t, Row> map;
+    Map<String, Set<std::int64_t>, std::greater<>> nested;
+    HashMap<FixedString<7>, std::int64_t> hashed;
+    Table<&Row::number, Index<"name", &Row::name>> table;
+    Array<Optional<Vector<String>>, 2> names;
+    Ring<std::int64_t> ring;
+    Pool<String> pool;
+    Handle<String> last_handle;
+  };
+  using Changes = lockstep::Changes<Bump>;
+  static constexpr int changes_per_save = 1;
+
+  static std::string name_of(std::int64_t number) { return fmt::format("the name of number {}", number); }
+
+  explicit Catalog(const Saved& saved) : count(std::ssize(saved.map)) {
+    if (count == 0) return;
+
+    const std::size_t size = saved.map.size();
+    CHECK((saved.hashed.size() == size && saved.table.size() == size && saved.ring.size() == size));
+    CHECK((!saved.names[0] && saved.names[1]->size() == size));
+    CHECK((saved.pool.size() == 1 && saved.pool[saved.last_handle] == name_of(count - 1)));
+    for (std::size_t i = 0; i != size; ++i) {
+      const auto number = static_cast<std::int64_t>(i);
+      const std::string name = name_of(number);
+      CHECK((saved.map.at(number).name == name && saved.nested.at(name_of(number % 3)).contains(number)));
+      CHECK(saved.hashed.at(std::to_string(number)) == number);
+      CHECK(saved.table.by<"name">().get_if(name)->number == number);
+      CHECK(((*saved.names[1])[i] == name && saved.ring[i] == number));
+    }
+  }
+
+  void save(Saved& saved) const {
+    std::mt19937 random(filling_seed);
+    auto numbers = std::ranges::to<std::vector>(std::views::iota(std::int64_t{0}, count));
+    std::ranges::shuffle(numbers, random);
+    Vector<std::int64_t> temporary;
+    temporary.resize(random() % 1000);
+
+    // Erased keys leave other buckets and nodes behind.
+    for (std::uint32_t key = 0; key != 500 * filling_seed; ++key) saved.hashed[fmt::format("-{}", key)] = -1;
+    Vector<String>& names = saved.names[1].emplace();
+    names.reserve(random() % 1000);
+    names.resize(numbers.size());
+    for (const std::int64_t number : numbers) {
+      const std::string name = name_of(number);
+      saved.map[number].name = name;
+      saved.nested[name_of(number % 3)].insert(number);
+      saved.hashed[std::to_string(number)] = number;
+      saved.table.insert({1, number, String(name)});
+      names[static_cast<std::size_t>(number)] = name + std::string(random() % 40, ' ');
+      names[static_cast<std::size_t>(number)].truncate(name.size());
+    }
+    saved.hashed.erase_if([](const auto&, std::int64_t number) { return number < 0; });
+
+    for (std::int64_t number = numbers[0]; number != count; ++number) saved.ring.push_back(number);
+    for (std::int64_t number = numbers[0]; number != 0; --number) saved.ring.push_front(number - 1);
+
+    for (std::int64_t number = 0; number != count; ++number)
+      saved.last_handle = saved.pool.insert(String(name_of(number)));
+    for (const std::int64_t number : numbers)
+      if (number != count - 1) saved.pool.erase({static_cast<std::uint32_t>(number), 1});
+  }
+  std::int64_t apply(const Bump& bump) { return count = bump.amount(); }
+
+  std::int64_t count;
+};
+
 struct Desk;
 using Script = std::function<void(Desk&, Transaction&)>;
 Script script;
@@ -154,6 +247,8 @@ struct Desk {
   Drawer drawer;
   Hosted<Pile> pile;
   Hosted<Tickets> tickets;
+  Hosted<Receipts> receipts;
+  Hosted<Catalog> catalog;
 
   void on(const Alarm&, Transaction& tx) { script(*this, tx); }
   void on(const Do& line, Context& cx) { notebook.apply(cx, line); }
@@ -423,6 +518,33 @@ TEST_CASE("a rebuild compares the results of a class without a checksum") {
   desks.objects().rebuild_all();
   REQUIRE(desks.objects().difference() != nullptr);
   CHECK(desks.objects().difference()->text.contains("gave another result"));
+}
+
+TEST_CASE("a rebuild that generates other IDs differs in the checksum of an apply() without a result") {
+  Desks desks;
+  desks.run([](Desk& desk, Context& cx) { desk.receipts.apply(cx, Bump(1)); });
+  desks.restart();
+  desks.objects().rebuild_all();
+  REQUIRE(desks.objects().difference() != nullptr);
+  CHECK(desks.objects().difference()->text.contains("gave another checksum"));
+}
+
+TEST_CASE("saves of equal values have equal hashes, however save() has filled the containers") {
+  const auto roots_with = [](std::uint32_t seed) {
+    filling_seed = seed;
+    Desks desks;
+    std::vector<Digest> roots;
+    for (const int count : {5, 300, 300, 1}) {
+      desks.run([count](Desk& desk, Context& cx) { desk.catalog.apply(cx, Bump(count)); });
+      desks.run([count](Desk& desk, Context&) { CHECK(desk.catalog->count == count); });
+      roots.push_back(desks.root());
+    }
+    CHECK(desks.metrics().saves_total.value() == 4);
+    return roots;
+  };
+
+  const std::vector<Digest> expected = roots_with(0);
+  for (const std::uint32_t seed : {1U, 2U}) CHECK((roots_with(seed) == expected));
 }
 
 TEST_CASE("an object is not used again after a trap in its const function") {

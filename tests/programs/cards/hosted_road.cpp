@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The toll road of road.hpp as a hosted object. If ROAD is "checksum", it has a checksum. Otherwise only the replies
-// and the saves show its total.
+// The toll road of road.hpp as a hosted object. If ROAD is "checksum", its checksum covers its total. Otherwise only
+// the replies and the saves show that total.
 #include <lockstep/run.hpp>
 
 #include <cstdlib>
@@ -20,6 +20,7 @@ struct Booth {
   void save(Saved& saved) const { saved = road; }
   void apply(const SetToll& m) { road.toll = m.cents(); }
   void apply(const Drive& m) { road.charge(m); }
+  [[nodiscard]] std::int64_t checksum() const { return 0; }
 };
 
 struct CheckedBooth : Booth {

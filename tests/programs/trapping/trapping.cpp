@@ -120,6 +120,7 @@ struct Machine {
     const std::string_view how = run.how()->string_view();
     sum = how == "save" ? -1 : fail_in_plain_code(how);
   }
+  [[nodiscard]] std::int32_t checksum() const { return sum; }
 
   std::int32_t sum;
 };

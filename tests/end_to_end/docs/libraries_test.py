@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the programs in tests/programs/libraries with the installed SDK, and checks docs/reference/libraries.md."""
+"""Builds the programs in tests/programs/libraries with the installed SDK, and checks docs/reference/libraries.md
+and the recipe for Lua in docs/guides/existing-code.md."""
 
 import json
 import platform
@@ -16,7 +17,8 @@ SOURCES = root / "tests/programs/libraries"
 
 @pytest.fixture(scope="module")
 def build(module_work):
-    run(sdk_prefix() / "bin/lockstep-flatc", "-o", module_work, SOURCES / "scene.fbs")
+    for schema in SOURCES.glob("*.fbs"):
+        run(sdk_prefix() / "bin/lockstep-flatc", "-o", module_work, schema)
 
     def build_program(source, packages, *more):
         search_path = next(sdk_prefix().rglob("lockstep.pc")).parent
@@ -90,6 +92,22 @@ def test_lint_accepts_only_the_declared_library(scene):
     assert found("findings", "scene") == {("clock", "gettimeofday")}
     assert ("import", "b2World::Step") in found("accepted", "scene") & found("findings", "strict")
     assert {rule for rule, subject in found("findings", "strict") if "absl" in subject} == {"hash-order"}
+
+
+def test_lua_script_is_deterministic(build, work):
+    quiz, data = build(SOURCES / "quiz.cpp", "lua5.4"), f"{work}/data"
+    with serve(quiz, data) as node:
+        send = (quiz, "send", "quiz.Quiz/1", "quiz.Award", "--connect", node.addresses["listen"])
+        # All scores are equal, so the order of pairs() decides who leads.
+        for player in "jihgfedcba":
+            assert f'"{player}"' in run(*send, json.dumps({"player": player, "points": 1}))
+        fails(5, ["trap exception"], *send, json.dumps({"player": "a", "points": -1}))
+        assert '"b"' in run(*send, json.dumps({"player": "b", "points": 1}))
+        node.stop()
+
+    run(quiz, "verify", "--replay", "--matrix", "--data", data)
+    if platform.machine() == "x86_64":
+        run(quiz, "dev", "lint")
 
 
 @pytest.mark.parametrize("listed", ["y, x", "x, x", "x, twice()"])

@@ -256,22 +256,40 @@ void construct(std::byte* root) {
   clear_padding<A>(root, 1);
 }
 
+// Tests fill the unused stack before a handler, to expose its uninitialised variables. Without optimisation, the calls
+// that compute the handler's arguments overwrite the start of that pattern. This macro moves the handler beyond them.
+#ifdef __OPTIMIZE__
+#define LOCKSTEP_SKIP_USED_STACK() static_cast<void>(0)
+#else
+#define LOCKSTEP_SKIP_USED_STACK() asm volatile("" : : "r"(__builtin_alloca(1024)))
+#endif
+
 template <class A>
 void start(std::byte* root, Transaction& tx) {
-  std::launder(reinterpret_cast<A*>(root))->start(context_in<Starts<A, Context>>(tx));
+  A& actor = *std::launder(reinterpret_cast<A*>(root));
+  auto& cx = context_in<Starts<A, Context>>(tx);
+  LOCKSTEP_SKIP_USED_STACK();
+  actor.start(cx);
   clear_padding<A>(root, 1);
 }
 
 template <class A, class M>
 void handle(std::byte* root, const std::byte* payload, Transaction& tx) {
-  std::launder(reinterpret_cast<A*>(root))->on(decode<M>(payload), context_in<Handles<A, M, Context>>(tx));
+  A& actor = *std::launder(reinterpret_cast<A*>(root));
+  const M& message = decode<M>(payload);
+  auto& cx = context_in<Handles<A, M, Context>>(tx);
+  LOCKSTEP_SKIP_USED_STACK();
+  actor.on(message, cx);
   if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(tx, replies_of<A, M>);
   HandlerEnd::run<A>(root, tx);
 }
 
 template <class A, std::uint32_t Release>
 void handle_upgrade(std::byte* root, const std::byte*, Transaction& tx) {
-  std::launder(reinterpret_cast<A*>(root))->upgraded(From<Release>{}, context_in<true>(tx));
+  A& actor = *std::launder(reinterpret_cast<A*>(root));
+  Context& cx = tx;
+  LOCKSTEP_SKIP_USED_STACK();
+  actor.upgraded(From<Release>{}, cx);
   HandlerEnd::run<A>(root, tx);
   HandlerEnd::end_upgrade(tx);
 }
@@ -362,8 +380,11 @@ template <class A, class Request>
 [[gnu::noinline]] void handle_failure(A& actor, const Delivery& outcome, Transaction& tx) {
   if (outcome.failure == TrapKind::in_doubt)
     return note_trap(TrapKind::in_doubt, "an operator must decide the outcome with `lockstep recover resolve`");
-  actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure,
-               context_in<HandlesFailure<A, Request, Context>>(tx));
+
+  const Request& request = decode<Request>(outcome.call_request.data());
+  auto& cx = context_in<HandlesFailure<A, Request, Context>>(tx);
+  LOCKSTEP_SKIP_USED_STACK();
+  actor.failed(request, outcome.failure, cx);
 }
 
 template <class A, class Request, class Answer>
@@ -371,8 +392,11 @@ void handle_outcome(std::byte* root, const std::byte* payload, Transaction& tx) 
   A& actor = *std::launder(reinterpret_cast<A*>(root));
   const auto& outcome = *reinterpret_cast<const Delivery*>(payload);
   if (outcome.failure == TrapKind::none) {
-    actor.answered(decode<Request>(outcome.call_request.data()), decode<Answer>(outcome.payload.data()),
-                   context_in<HandlesAnswer<A, Request, Answer, Context>>(tx));
+    const Request& request = decode<Request>(outcome.call_request.data());
+    const Answer& answer = decode<Answer>(outcome.payload.data());
+    auto& cx = context_in<HandlesAnswer<A, Request, Answer, Context>>(tx);
+    LOCKSTEP_SKIP_USED_STACK();
+    actor.answered(request, answer, cx);
   } else {
     handle_failure<A, Request>(actor, outcome, tx);
   }

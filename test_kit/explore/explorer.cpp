@@ -349,10 +349,13 @@ class Search {
       for (const RunResult& result : results) {
         const bool is_new = learn(result);
         if (result.failure) return result;
-        // Determinism takes several runs to check, so it is checked for a sample.
+        // Determinism takes several runs to check, so it is checked for a sample, and for each branch.
         if (!result.is_abandoned && checks_ < max_checks() && (is_new || random_.percent(2))) {
           checks.push_back(determinism_check(result.scenario));
           ++checks_;
+          mark_branches_checked(result);
+        } else if (!result.is_abandoned && environment_.snapshot == nullptr && mark_branches_checked(result)) {
+          checks.push_back({.scenario = result.scenario, .checks_determinism = true});
         }
       }
       results = LOCKSTEP_TRY(runner_.run(std::move(checks), has_failed));
@@ -471,6 +474,15 @@ class Search {
     return job;
   }
 
+  /// Returns true if the run has a branch or a result that no checked run has had.
+  bool mark_branches_checked(const RunResult& result) {
+    const std::size_t before = checked_branches_.size();
+    for (const Feature& feature : result.features)
+      if (feature.kind == Feature::Kind::edge || feature.kind == Feature::Kind::result)
+        checked_branches_.insert(feature.id);
+    return checked_branches_.size() != before;
+  }
+
   /// Adds a run to the report, the experience and perhaps the corpus. Returns true if it has a new feature.
   bool learn(const RunResult& result) {
     constexpr std::size_t max_bounds_per_field = 32;
@@ -512,6 +524,7 @@ class Search {
   Corpus corpus_;
   std::uint64_t next_renewal_ = min_renewal_interval;  // In runs.
   std::uint64_t checks_ = 0;
+  std::set<std::uint32_t> checked_branches_;  // By Feature::id.
 };
 
 Result<void> require_requests(const Application& application) {

@@ -38,6 +38,7 @@ actors_sources = files(
 actors_cold_sources = files(
   'src/application.cpp',
   'src/manifest.cpp',
+  'src/memory/quarantine.cpp',
   'src/messages/canonical_schema.cpp',
   'src/state/conversion_plan.cpp',
   'src/state/enumerators.cpp',

@@ -70,13 +70,13 @@ struct Stores : TestKit<Store> {
   }
   std::uint64_t bytes(std::uint64_t key = 0) {
     static std::uint64_t result = 0;
-    run([](Store&, Context&) { result = Arena::current().image().size(); }, key);
+    run([](Store&, Context&) { result = Arena::current().header().high_water_bytes; }, key);
     return result;
   }
   bool holds(std::string_view text) {
     static bool result = false;
     run([text](Store&, Context&) {
-      const auto image = Arena::current().image();
+      const auto image = Arena::current().piece_at(0);
       result = std::string_view(reinterpret_cast<const char*>(image.data()), image.size()).contains(text);
     });
     return result;
@@ -298,7 +298,7 @@ TEST_CASE("the shards share the budget of a batch, and the actors that exceed it
       for (std::uint64_t key = 0; key != actors; ++key) kit.expect_no_reply();
     };
     const auto count_compacted = [&] {
-      run_all([](Store&, Context& cx) { sizes[cx.self().key] = Arena::current().image().size(); });
+      run_all([](Store&, Context& cx) { sizes[cx.self().key] = Arena::current().header().high_water_bytes; });
       return std::ranges::count_if(sizes, [](std::uint64_t bytes) { return bytes < (6U << 20U); });
     };
     run_all([](Store& store, Context& cx) {

@@ -55,6 +55,12 @@ std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
   return fillers;
 }
 
+std::deque<QuarantineObserver> quarantine_handlers(InlineReplayer& replayer) {
+  std::deque<QuarantineObserver> observers;
+  for (const auto& executor : replayer.all_executors()) observers.emplace_back(HostHandle(executor->host()));
+  return observers;
+}
+
 }  // namespace
 
 Simulation::Simulation(const Application& application, const TestKitOptions& options, const InlineReplayer::Options& io)
@@ -191,6 +197,7 @@ void Simulation::begin(Listener& listener, bool checks_writes, bool checks_calls
                             HostedChecker::Options{.checks_saves = true,
                                                    .checks_rebuilds = checks_writes,
                                                    .watcher = call_checker_ ? &*call_checker_ : nullptr});
+  if (has_address_sanitizer()) quarantine_.emplace(node_->host(0));
   if (journal_->size() != 0) return run(journal_->batch(0));
   if (start_.snapshot) check_invariants();
 }
@@ -462,14 +469,45 @@ std::string Simulation::compare_with_rerun() {
   if (has_unsafe_handler_) return "";
   const auto again = start({.executors = replay_executors(application_)});
   const auto evictors = evict_often(*again);
+  const auto quarantines = has_address_sanitizer() ? std::deque<QuarantineObserver>() : quarantine_handlers(*again);
   const auto fillers = fill_stacks(*again);
   for (std::size_t i = 0; i < journal_->size(); ++i) again->run(journal_->batch(i));
   if (again->end() == node_->end() && again->checkpoints() == node_->checkpoints()) return "";
+  return "replay produced different hashes; " + explain_difference();
+}
+
+/// Replays the journal under one variation at a time, to find the one that changes a result.
+std::string Simulation::explain_difference() {
+  const auto varied_difference = [this] {
+    const auto one = start({});
+    const auto other = start({.executors = replay_executors(application_)});
+    const StackFiller zeros(one->host(0), 0);
+    const auto evictors = evict_often(*other);
+    const auto garbage = fill_stacks(*other);
+    return first_difference(*one, *other);
+  };
+  const auto quarantined_difference = [this] {
+    const auto one = start({});
+    const auto other = start({});
+    const QuarantineObserver quarantine(other->host(0));
+    const StackFiller zeros(one->host(0), 0);
+    const StackFiller other_zeros(other->host(0), 0);
+    return first_difference(*one, *other);
+  };
+
+  std::string where = varied_difference();
+  if (where.empty()) {
+    if (const std::string batch = quarantined_difference(); !batch.empty())
+      return fmt::format(
+          "{}. A handler uses an invalidated reference, iterator or view; copy the value before its container "
+          "changes{}",
+          batch, has_address_sanitizer() ? "" : ", and build with -fsanitize=address to find the line");
+    where = "the differing batch is unknown, because the difference did not recur in further replays";
+  }
   return fmt::format(
-      "replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for "
-      "addresses, globals and uninitialised memory{}",
-      first_difference(),
-      hosted_checker_ ? ", and for a hosted object that changes outside apply() or whose save loses data" : "");
+      "{}. Handlers may depend only on state, the message and Context; check for addresses, globals and uninitialised "
+      "memory{}",
+      where, hosted_checker_ ? ", and for a hosted object that changes outside apply() or whose save loses data" : "");
 }
 
 /// Makes the handlers of a second run use rebuilt objects.
@@ -480,19 +518,14 @@ std::deque<HostedChecker> Simulation::evict_often(InlineReplayer& replayer) cons
   return evictors;
 }
 
-/// Replays the journal twice, batch by batch, and describes the first difference.
-std::string Simulation::first_difference() {
-  const auto one = start({});
-  const auto other = start({.executors = replay_executors(application_)});
-  const StackFiller zeros(one->host(0), 0);
-  const auto evictors = evict_often(*other);
-  const auto garbage = fill_stacks(*other);
+/// Runs the journal on two new replayers, batch by batch. Describes the first difference, or returns "".
+std::string Simulation::first_difference(InlineReplayer& one, InlineReplayer& other) {
   for (std::size_t i = 0; i < journal_->size(); ++i) {
     const BatchView batch = journal_->batch(i);
-    one->run(batch);
-    other->run(batch);
-    const Checkpoint a = one->end();
-    const Checkpoint b = other->end();
+    one.run(batch);
+    other.run(batch);
+    const Checkpoint a = one.end();
+    const Checkpoint b = other.end();
     if (a == b) continue;
     std::string where = fmt::format("the difference appears first in batch {}, {}", batch.header->index,
                                     a.root != b.root ? "in state" : "only in the handlers' output");
@@ -504,7 +537,7 @@ std::string Simulation::first_difference() {
     }
     return where;
   }
-  return "the differing batch is unknown, because the difference did not recur in two further replays";
+  return "";
 }
 
 /// Runs the input again to find which handler made `write` and which field it changed, and adds these details.

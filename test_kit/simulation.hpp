@@ -5,6 +5,9 @@
 /// sequencer's rules, and checks the handlers as they run. TestKit and `explore` both drive it, so a test that
 /// `explore` prints repeats the same run. It keeps all its input, so that it can run the input again.
 ///
+/// One of the two runs has its handlers in a Quarantine. With AddressSanitizer it is the first, so that the report
+/// precedes the failure of a test's expectation. Otherwise it is the second, so that the test sees a node's results.
+///
 /// A function throws TestFailure if the snapshot or the recorded journal cannot be used. Not thread-safe.
 
 #include <deque>
@@ -23,6 +26,7 @@
 #include "replay/checks/call_checker.hpp"
 #include "replay/checks/hosted_checker.hpp"
 #include "replay/checks/invariant_checker.hpp"
+#include "replay/checks/quarantine_observer.hpp"
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/core/frames.hpp"
@@ -175,7 +179,8 @@ class Simulation final : private DeliveryObserver {
   void check_invariants();
   [[nodiscard]] std::uint64_t oldest_request(std::uint64_t request);
   void require_only_recorded() const;
-  [[nodiscard]] std::string first_difference();
+  [[nodiscard]] std::string explain_difference();
+  [[nodiscard]] std::string first_difference(InlineReplayer& one, InlineReplayer& other);
   [[nodiscard]] std::deque<HostedChecker> evict_often(InlineReplayer& replayer) const;
   [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
   [[nodiscard]] UntrackedWrite watch_write(UntrackedWrite write);
@@ -213,6 +218,7 @@ class Simulation final : private DeliveryObserver {
   InvocationInfo violating_handler_;
   bool has_violated_ = false;  // Later batches would only repeat the report.
   bool has_unsafe_handler_ = false;
+  std::optional<QuarantineObserver> quarantine_;
 };
 
 }  // namespace lockstep

@@ -99,6 +99,12 @@ foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
     dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
 endforeach
 
+foreach level : ['0', '2']
+  test('invalidation_O' + level, executable('invalidation_O' + level, '../test_kit/invalidation_test.cpp', test_messages,
+    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit',
+    timeout: 600)
+endforeach
+
 subdir('determinism')
 subdir('programs')
 subdir('simulator')

@@ -216,6 +216,7 @@ class Context {
                                 stream.retention);
     };
     stage_.write<E>(place, fields...);
+    stream.log_.invalidate_events();
     stage_.note_event();
     return {header_->born, stream.log_.stored().last, header_->last_now_ns};
   }

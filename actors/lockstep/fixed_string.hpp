@@ -39,10 +39,19 @@ class FixedString {
     append(text);
   }
 
+  /// Differs from the assignment of a FixedString only in that tests can report the use of an earlier view().
+  template <std::convertible_to<std::string_view> Text>
+    requires(!std::same_as<Text, FixedString> && std::convertible_to<const Text&, FixedString>)
+  FixedString& operator=(const Text& text) {
+    *this = FixedString(text);
+    detail::invalidate(chars_, 1);
+    return *this;
+  }
+
   [[nodiscard]] static constexpr std::size_t capacity() { return Capacity; }
   [[nodiscard]] static constexpr bool fits(std::string_view text) { return text.size() <= Capacity; }
 
-  [[nodiscard]] std::string_view view() const { return {chars_, size_}; }
+  [[nodiscard]] std::string_view view() const { return {detail::invalidatable(chars_, size_), size_}; }
   operator std::string_view() const { return view(); }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -53,12 +62,16 @@ class FixedString {
       detail::trap(TrapKind::misuse, "the text is longer than its FixedString; check it with fits()", Capacity);
     text.copy(chars_ + size_, text.size());
     size_ = static_cast<std::uint8_t>(size_ + text.size());
+    detail::invalidate(chars_, 1);
   }
   FixedString& operator+=(std::string_view text) {
     append(text);
     return *this;
   }
-  void clear() { *this = FixedString(); }
+  void clear() {
+    *this = FixedString();
+    detail::invalidate(chars_, 1);
+  }
 
   template <std::size_t Other>
   [[nodiscard]] bool operator==(const FixedString<Other>& other) const {

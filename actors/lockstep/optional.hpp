@@ -24,6 +24,7 @@ class Optional {
     Optional taken(std::move(other));  // `other` may be this Optional or a part of its value.
     reset();
     take(taken);
+    if (!has_value()) poison_storage();
     return *this;
   }
   Optional& operator=(T value) {
@@ -39,6 +40,7 @@ class Optional {
   Optional& operator=(const Optional&) = delete;
   ~Optional() {
     static_assert(check_element<T>());
+    detail::before_raw_access(storage_, sizeof storage_);
     if (has_value()) detail::destroy(object(), 1);
   }
 
@@ -62,6 +64,7 @@ class Optional {
   T& emplace(Args&&... args) {
     T value = detail::make_element<T>(std::forward<Args>(args)...);
     reset();
+    detail::before_raw_access(storage_, sizeof storage_);
     T* const result = ::new (static_cast<void*>(storage_)) T(std::move(value));
     engaged_[0] = 1;
     return *result;
@@ -71,6 +74,7 @@ class Optional {
     detail::destroy(object(), 1);
     std::memset(storage_, 0, sizeof storage_);
     engaged_[0] = 0;
+    poison_storage();
   }
 
   friend bool operator==(const Optional& a, const Optional& b) {
@@ -83,7 +87,12 @@ class Optional {
     detail::require(has_value(), "Optional has no value");
     return object();
   }
+  [[gnu::always_inline]] void poison_storage() noexcept {
+    if constexpr (detail::is_test_build) detail::quarantine::poison(storage_, sizeof storage_);
+  }
   void take(Optional& other) noexcept {
+    detail::before_raw_access(storage_, sizeof storage_);
+    detail::before_raw_access(other.storage_, sizeof storage_);
     std::memcpy(storage_, other.storage_, sizeof storage_);
     std::memset(other.storage_, 0, sizeof other.storage_);
     std::swap(engaged_[0], other.engaged_[0]);

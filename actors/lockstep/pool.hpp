@@ -126,9 +126,9 @@ class alignas(8) Pool {
     if (at == nullptr) return false;
     detail::record_write(at, 1);
     detail::destroy(&at->object(), 1);
-    detail::vacate(at->bytes, sizeof at->bytes);
     at->generation += 1;
     at->next_free = free_;
+    detail::vacate(at->bytes, sizeof at->bytes, [at] { detail::quarantine::invalidate_slot(at, sizeof(Slot)); });
     free_ = handle.index + 1;
     --size_;
     if (high_ > Arena::min_reclaimed_bytes / sizeof(Slot) && size_ <= high_ / 2) [[unlikely]]
@@ -191,7 +191,7 @@ class alignas(8) Pool {
   }
   [[nodiscard]] BlockRef* directory() const { return detail::block_at<BlockRef>(directory_); }
   [[nodiscard]] Slot* slot(std::uint32_t index) const {
-    return detail::block_at<Slot>(directory()[detail::segment_of(index)]) + detail::index_in_segment(index);
+    return detail::element_at<Slot>(directory()[detail::segment_of(index)], detail::index_in_segment(index));
   }
   [[nodiscard]] Slot* lookup(Handle<T> handle) const {
     if (handle.index >= high_ || handle.generation % 2 == 0) return nullptr;

@@ -108,7 +108,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
 
   [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, head_}; }
   [[nodiscard]] T* slot(std::size_t index) const {
-    return detail::block_at<T>(data_) + ((head_ + index) & (capacity() - 1));
+    return detail::element_at<T>(data_, (head_ + index) & (capacity() - 1));
   }
   [[nodiscard]] std::size_t checked(std::size_t index) const {
     detail::require_index("Ring", index, size_);
@@ -122,7 +122,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   void remove(T* element) {
     detail::record_element_write(element, 1);
     detail::destroy(element, 1);
-    detail::vacate(element, 1);
+    detail::vacate(element, 1, [element] { detail::quarantine::invalidate_slot(element, sizeof(T)); });
     --size_;
     if (detail::is_mostly_spare<T>(size_, std::uint32_t{1} << log2_capacity_)) [[unlikely]]
       release_spare_capacity();

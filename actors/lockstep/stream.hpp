@@ -48,7 +48,8 @@ class BasicStream {
   [[nodiscard]] const E* get_if(std::uint64_t number) const {
     if (!log_.stored().holds(number)) return nullptr;
     const detail::StoredEvent& event = log_.at(number);
-    return event.message_type == message_id<E> ? &decode<E>(event.message().data()) : nullptr;
+    if (event.message_type != message_id<E>) return nullptr;
+    return &decode<E>(detail::invalidatable(event.message().data(), event.length));
   }
 
   /// Drops the events up to and including event `number`, if any remain. Traps with TrapKind::misuse if that event has

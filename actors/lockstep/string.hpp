@@ -39,7 +39,9 @@ class alignas(8) String {
   [[nodiscard]] String clone() const { return String(view()); }
 
   /// Returns the bytes, without a terminating zero. Modifying or moving the string invalidates the result.
-  [[nodiscard, gnu::no_stack_protector]] std::string_view view() const { return {chars(), size_}; }
+  [[nodiscard, gnu::no_stack_protector]] std::string_view view() const {
+    return {detail::invalidatable(chars(), size_), size_};
+  }
   operator std::string_view() const { return view(); }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -76,6 +78,7 @@ class alignas(8) String {
   /// Empties the string and frees its memory.
   void clear() noexcept {
     free_block();
+    detail::invalidate(bytes_, 1);
     std::memset(bytes_, 0, sizeof bytes_);
     size_ = 0;
   }
@@ -118,6 +121,7 @@ class alignas(8) String {
     char* const to = chars() + at;
     detail::record_write(to, text.size());
     std::memmove(to, text.data(), text.size());
+    detail::invalidate(to - at, 1);
   }
   /// Sets the size and zeroes any removed bytes. The old and new sizes must both fit inline, or both not fit.
   void set_size(std::size_t size) {
@@ -125,6 +129,7 @@ class alignas(8) String {
       if (size_ > min_released_bytes && size <= block().capacity_bytes / 4 && shrink_block(size)) return;
       detail::record_write(chars() + size, size_ - size);
       detail::zero(chars() + size, size_ - size);
+      if constexpr (detail::is_test_build) detail::invalidate(chars(), 1);
     }
     size_ = static_cast<std::uint32_t>(size);
   }
@@ -151,11 +156,14 @@ class alignas(8) String {
     head.copy(to, head.size());
     tail.copy(to + head.size(), tail.size());
     free_block();
+    detail::invalidate(bytes_, 1);
     const Block block = {ref, fresh.capacity_bytes, 0};
     std::memcpy(bytes_, &block, sizeof block);
     size_ = static_cast<std::uint32_t>(size);
   }
   void swap(String& other) noexcept {
+    detail::invalidate(bytes_, 1);
+    detail::invalidate(other.bytes_, 1);
     std::swap(size_, other.size_);
     std::swap(bytes_, other.bytes_);
   }

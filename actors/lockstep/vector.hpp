@@ -64,15 +64,15 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   /// Returns an element for reading, without saving it for undo.
   [[nodiscard]] const T& peek(std::size_t index) const {
     detail::require_index("Vector", index, size_);
-    return *detail::readable(detail::block_at<T>(data_) + index);
+    return *detail::readable(detail::element_at<T>(data_, index));
   }
   /// Returns all elements for reading.
   [[nodiscard]] std::span<const T> view() const { return {data(), size_}; }
-  [[nodiscard]] const T* data() const { return detail::readable(elements(), size_); }
+  [[nodiscard]] const T* data() const { return detail::readable(first_element(), size_); }
   /// Saves all elements for undo, so that any of them can be written through the pointer.
   [[nodiscard]] T* data() {
     if (size_ != 0) detail::record_element_write(elements(), size_);
-    return elements();
+    return first_element();
   }
   template <class Element>
     requires std::is_same_v<Element, const T>
@@ -124,7 +124,9 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
-    detail::vacate(elements() + size_, count);
+    detail::vacate(elements() + size_, count, [this, index, count] {
+      if (!invalidate_from(index)) detail::quarantine::poison(elements() + size_, count * sizeof(T));
+    });
     if (detail::is_mostly_spare<T>(std::max(size_, reserved_), capacity_)) [[unlikely]]
       release_spare_capacity();
     return {*this, index};
@@ -183,11 +185,18 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   friend class detail::RunningChange;
 
   [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, 0}; }
+  /// The result must not leave this class. Use first_element() for that.
   [[nodiscard]] T* elements() const { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }
+  [[nodiscard]] T* first_element() const { return data_.is_null() ? nullptr : detail::element_at<T>(data_, 0); }
+  /// Reports that the references from element `index` on are invalid. Returns true if the elements have moved.
+  bool invalidate_from(std::size_t index) const {
+    return detail::quarantine::invalidate_tail(elements(), capacity_ * sizeof(T), index * sizeof(T));
+  }
   /// Inserts `count` slots before `index`. The caller must construct the elements without throwing.
   T* open_gap(std::size_t index, std::uint32_t count) {
     detail::require(index <= size_, "Vector insert position is out of range");
     if (count > capacity_ - size_) reserve_for(std::uint64_t{size_} + count);
+    if constexpr (detail::is_test_build) invalidate_from(index);
     T* const gap = elements() + index;
     detail::record_element_write(gap, size_ - index + count);
     detail::relocate(gap + count, gap, size_ - index);
@@ -212,7 +221,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   T& append(T&& value) {
     if (size_ == capacity_) [[unlikely]]
       reserve_for(std::uint64_t{size_} + 1);
-    T* const slot = elements() + size_;
+    T* const slot = detail::element_at<T>(data_, size_);
     detail::record_element_write(slot, 1);
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;

@@ -341,7 +341,7 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   if (log.version != 0 || live.cause != Rebuild::Cause::load) {
     const HiddenFromHandler hidden;
     const SealedArena sealed;
-    Rebuild rebuild{address_in(Arena::current().image()), live, live.cause, log.count};
+    Rebuild rebuild{address_of_actor(Arena::current()), live, live.cause, log.count};
     if (observer_ != nullptr) observer_->before_rebuild(rebuild);
     rebuild.difference = Rebuilder(live, field).run();
     if (observer_ != nullptr) observer_->after_rebuild(rebuild);

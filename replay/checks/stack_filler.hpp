@@ -4,13 +4,10 @@
 #include <cstdint>
 #include <cstring>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "replay/checks/chained_observer.hpp"
 
 namespace lockstep {
-
-/// A byte pattern that exposes reads of uninitialised memory. It reads as true, as a negative integer and as an invalid
-/// pointer.
-inline constexpr std::uint8_t garbage_byte = 0xA5;
 
 /// Exposes reads of uninitialised local variables, by filling the unused stack with the byte `fill` before each handler
 /// runs. Create it after the ActorHost's other observers.

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/state_view.hpp"
 
@@ -151,13 +152,18 @@ void ShadowImage::suspect(std::uint64_t offset, std::uint64_t bytes) {
   }
 }
 
-/// Updates the copy with the arena's current bytes in `range`, ignoring any part beyond the arena's used size. The
-/// bytes must be contiguous in memory.
+/// Updates the copy with the arena's current bytes in `range`, ignoring any part beyond the arena's used size.
 void ShadowImage::copy(const Arena& arena, Range range) {
   const std::uint64_t end = std::min(range.offset + range.bytes, arena.header().high_water_bytes);
   if (range.offset >= end) return;
   cover(end);
-  std::memcpy(&expected_[range.offset], arena.at_offset(range.offset), end - range.offset);
+
+  for (std::uint64_t offset = range.offset; offset != end;) {
+    const std::span<const std::byte> piece = arena.piece_at(offset);
+    const std::uint64_t bytes = std::min(piece.size(), end - offset);
+    std::memcpy(&expected_[offset], piece.data(), bytes);
+    offset += bytes;
+  }
 }
 
 /// Returns the first byte in [begin, end) that the handler has declared as writable or, if `declared` is false, the
@@ -329,6 +335,8 @@ void WriteChecker::compare_image() {
 /// Detects out-of-bounds writes. Each contiguous part of the arena's memory is followed by unused guard bytes, which
 /// must stay zero.
 void WriteChecker::compare_guards() {
+  if (Quarantine::of(*actor_->arena) != nullptr) return;  // Its pieces have no guards. A later call compares them.
+
   static constexpr std::byte zeros[arena_guard_bytes] = {};
   for (std::uint64_t end = 0; end < actor_->arena->header().high_water_bytes;) {
     const std::span<std::byte> piece = actor_->arena->piece_at(end);

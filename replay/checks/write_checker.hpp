@@ -45,7 +45,7 @@ class ShadowImage {
 
   void declare(std::uint64_t offset, std::uint64_t bytes);
   /// Marks a range as no longer writable and updates the copy with its current bytes, so that any later write to it is
-  /// detected. The range must be contiguous in memory.
+  /// detected.
   void release(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   [[nodiscard]] bool is_declared(std::uint64_t offset) const {
     return offset < declared_.size() && declared_[offset] != 0;

@@ -6,6 +6,7 @@
 #include <cstring>
 #include <random>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/test_kit.hpp"
 #include "runtime/executor/actor_host.hpp"
@@ -135,6 +136,8 @@ TEST_CASE("checked mode names the actor, message and field of an untracked write
                            {"map", 0, freed + "data.accounts[1].cents;"},
                            {"clear", 0, freed + "data.accounts[1].cents;"},
                            {"new entry", 0, freed + "data.tokens[\"new\"];"}}) {
+    if (has_address_sanitizer() && each.report.starts_with(freed)) continue;  // It reports the write, and exits.
+
     for (std::uint32_t variant = 0; variant < 4; ++variant) {
       const std::string failures = failures_of([&](TestKitCore& kit) {
         kit.send<Do>(careless, 0U, variant < 2 ? 3U : 2100U, 0U, "resize");
@@ -151,6 +154,8 @@ TEST_CASE("checked mode checks start() and the first handler separately") {
     return failures_of([&](TestKitCore& kit) { kit.send<Do>(ref<Careless>(key), 0U, 0U, 0U, what); });
   };
   CHECK(first_message(1, "overrun").contains(": the handler of lockstep.testing.Do at seq 2 wrote to data.list[1]"));
+  if (has_address_sanitizer()) return;  // It reports the next write, and exits.
+
   CHECK(
       first_message(0, "").contains(": start(), before the handler of lockstep.testing.Do at seq 2, wrote to freed "
                                     "memory that belonged to items[2].n;"));

@@ -31,6 +31,9 @@
 #include "runtime/executor/indexes/stuck_handlers.hpp"
 #include "runtime/queries/query_server.hpp"
 
+// This function is null unless the program has AddressSanitizer.
+extern "C" [[gnu::weak]] void __asan_set_error_report_callback(void (*callback)(const char* report));
+
 namespace lockstep::explore {
 namespace {
 
@@ -742,6 +745,25 @@ void run_job(const RunEnvironment& environment, const Job& job, bool is_continue
   transcript.is_finished = true;
 }
 
+/// Makes a report of AddressSanitizer the failure of the running job, because the child's output is discarded.
+void keep_sanitizer_report(const Application& application, Transcript& transcript) {
+  if (&__asan_set_error_report_callback == nullptr) return;
+
+  static const Application& kept_application = application;
+  static Transcript& kept_transcript = transcript;
+  __asan_set_error_report_callback([](const char* report) {
+    std::string_view text = report;
+    if (const std::size_t start = text.find("AddressSanitizer"); start != std::string_view::npos)
+      text.remove_prefix(start);
+    text = text.substr(0, text.find("\n\n"));  // The end of the first stack.
+
+    const bool is_in_handler = kept_transcript.steps_taken.load(std::memory_order_relaxed) % 2 == 1;
+    Run::report(kept_transcript, is_in_handler
+                                     ? handler_failure(kept_application, kept_transcript, "crash", "memory error", text)
+                                     : Failure{"crash", "memory error outside a handler", std::string(text)});
+  });
+}
+
 /// After each job but the last, sends a byte to `parent`, and waits for a byte that allows it to reuse the transcript.
 [[noreturn]] void run_in_child(const RunEnvironment& environment, std::span<const Job> jobs, Transcript& transcript,
                                int parent) {
@@ -749,6 +771,7 @@ void run_job(const RunEnvironment& environment, const Job& job, bool is_continue
   ::prctl(PR_SET_DUMPABLE, 0);  // Prevents core dumps.
   const int null_device = ::open("/dev/null", O_WRONLY | O_CLOEXEC);
   for (const int output : {STDOUT_FILENO, STDERR_FILENO}) ::dup2(null_device, output);
+  keep_sanitizer_report(environment.application, transcript);
   // Each run then reuses the pages of the one before.
   ::mallopt(M_MMAP_MAX, 0);
   ::mallopt(M_TRIM_THRESHOLD, INT_MAX);

@@ -110,6 +110,7 @@ def test_a_seed_gives_the_same_search_at_other_addresses(name):
         ("stuck", "stuck_call"),
         ("clock", "nondeterminism"),
         ("global", "nondeterminism"),
+        ("erased", "nondeterminism"),
         ("checksum", "trap"),
         ("abort", "trap"),
         ("lost_timer", "lost_message"),

@@ -28,6 +28,7 @@ struct Faulty {
   using Calls = lockstep::Calls<lockstep::Call<Ask, Answer>>;
 
   std::uint64_t value = 0;
+  lockstep::Map<std::uint32_t, std::uint64_t> deposits;
 
   void start(lockstep::Context&) {
     if (has_bug("unreachable")) throw std::runtime_error("closed");
@@ -47,6 +48,11 @@ struct Faulty {
     if (has_bug("abort")) std::abort();
     if (has_bug("clock")) value = static_cast<std::uint64_t>(std::time(nullptr));
     if (has_bug("global")) value = ++pokes;
+    if (has_bug("erased")) {
+      const std::uint64_t& deposit = deposits[m.value()];
+      deposits.erase(m.value());
+      value = deposit;
+    }
     for (volatile bool loops = has_bug("loop"); loops;) continue;
   }
 

@@ -75,4 +75,9 @@ static_assert(offsetof(ActorHeader, stopping) == 74 && offsetof(ActorHeader, ope
   return {header.type, 0, header.key, StringKey::from_stored(image.subspan(at))};
 }
 
+/// Returns the address of an arena's actor. Unlike Arena::image(), it also works during a Quarantine.
+[[nodiscard]] inline Address address_of_actor(const Arena& arena) {
+  return address_in({arena.image().data(), arena.header().high_water_bytes});
+}
+
 }  // namespace lockstep

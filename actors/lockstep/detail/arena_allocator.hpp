@@ -99,6 +99,8 @@ class ArenaAllocator : public WriteBarrier {
   void end_simple_allocations() { has_used_allocator_ = false; }
 
  private:
+  friend class Quarantine;
+
   static constexpr std::uint64_t large_block_bytes = 4096;
   static constexpr std::uint32_t small_classes = sizeof(ArenaHeader::small_blocks) / sizeof(BlockRef);
   /// Freeing a block adds a copy of the block to the undo log, plus this many bytes: the old value of one free-list
@@ -132,6 +134,8 @@ class ArenaAllocator : public WriteBarrier {
     return has_used_allocator_ && discarded_bytes_ > undo_log().budget_bytes() / 8;
   }
 
+  /// Returns the size of the memory at base().
+  [[nodiscard]] std::uint64_t memory_bytes() const { return has_used_allocator_ ? memory_bytes_ : contiguous_bytes(); }
   void use_allocator() {
     if (has_used_allocator_) return;
     has_used_allocator_ = true;
@@ -154,6 +158,7 @@ class ArenaAllocator : public WriteBarrier {
   [[nodiscard]] bool push_free_block(BlockRef ref, std::uint32_t list, std::size_t used_bytes);
   void dispose_block(BlockRef ref, std::uint32_t list, std::size_t used_bytes);
   [[gnu::cold]] void inspect_free_list(std::uint32_t list) const;
+  [[gnu::cold]] void report_invalid_block(BlockRef ref, std::uint32_t bytes);
 
   void check_unchanged(const Outgrown& block) const;
   void release(Outgrown& block);

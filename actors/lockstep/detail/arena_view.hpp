@@ -83,6 +83,13 @@ class ArenaView {
       return current_overflow_at(ref);
     return current_.base + ref.offset();
   }
+  /// Like current_at(), for element `index` of a block. A container must use it for each element that it hands out.
+  template <class T>
+  [[nodiscard, gnu::always_inline]] static T* current_element_at(BlockRef ref, std::size_t index) {
+    if (ref.offset() >= current_.contiguous_bytes) [[unlikely]]
+      return reinterpret_cast<T*>(current_overflow_element_at(ref, index * sizeof(T)));
+    return reinterpret_cast<T*>(current_.base + ref.offset()) + index;
+  }
 
   /// Returns true if current_at() is always current_base() plus an offset. A search can then skip its checks.
   [[nodiscard]] static bool is_current_contiguous() { return current_.is_contiguous; }
@@ -92,18 +99,19 @@ class ArenaView {
   [[nodiscard]] const std::byte* at(BlockRef ref) const { return at_offset(ref.offset()); }
   [[nodiscard]] std::byte* at_offset(std::uint64_t offset) const {
     if (offset >= contiguous_bytes_) [[unlikely]]
-      return overflow_.at(offset);
+      return overflow_at(offset);
     return base_ + offset;
   }
   /// Returns the byte offset of `address`, or UINT64_MAX if the address is outside the arena.
   [[nodiscard]] std::uint64_t offset_of(const void* address) const {
-    return distance_to(address) < contiguous_bytes_ ? distance_to(address) : overflow_.offset_of(address);
+    return distance_to(address) < contiguous_bytes_ ? distance_to(address) : overflow_offset_of(address);
   }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
   /// Returns the arena's used bytes from `offset` on, as far as they are contiguous in memory.
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const;
   /// Returns the used part of the arena. These bytes are hashed and snapshotted. The result excludes blocks that the
-  /// running handler has allocated outside the arena's contiguous memory (see overflow.hpp).
+  /// running handler has allocated outside the arena's contiguous memory (see overflow.hpp). It is empty
+  /// during a Quarantine.
   [[nodiscard]] std::span<const std::byte> image() const {
     return {base_, std::min(header().high_water_bytes, contiguous_bytes_)};
   }
@@ -148,6 +156,8 @@ class ArenaView {
   void restore_header() { header_ = reinterpret_cast<ArenaHeader*>(base_); }
 
  private:
+  friend class Quarantine;
+
   /// A copy of the fields that current_at() needs, which saves it a dependent load.
   struct Current {
     ArenaView* arena;
@@ -156,7 +166,13 @@ class ArenaView {
     bool is_contiguous;
   };
 
+  // These functions also serve a Quarantine.
   [[nodiscard, gnu::pure, gnu::cold]] static std::byte* current_overflow_at(BlockRef ref) noexcept;
+  [[nodiscard, gnu::pure, gnu::cold]] static std::byte* current_overflow_element_at(BlockRef ref,
+                                                                                    std::uint64_t offset) noexcept;
+  [[nodiscard, gnu::pure]] std::byte* overflow_at(std::uint64_t offset) const noexcept;
+  [[nodiscard, gnu::pure]] std::uint64_t overflow_offset_of(const void* address) const noexcept;
+
   void publish() { publish(overflow_.empty()); }
   void publish(bool is_contiguous) {
     if (current_.arena != this) return;

@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/invalidation.hpp"
 #include "lockstep/detail/padding.hpp"
 
 namespace lockstep::detail {
@@ -64,6 +65,11 @@ inline void free_outgrown_block(BlockRef ref, std::uint64_t bytes) noexcept {
 template <class T>
 [[nodiscard, gnu::always_inline]] inline T* block_at(BlockRef ref) {
   return reinterpret_cast<T*>(Arena::current_at(ref));
+}
+
+template <class T>
+[[nodiscard, gnu::always_inline]] inline T* element_at(BlockRef block, std::size_t index) {
+  return Arena::current_element_at<T>(block, index);
 }
 
 /// Saves `count` elements in the undo log. Call it before modifying them. Throws TrapError if the log is full.
@@ -187,6 +193,7 @@ template <class T>
 // Moves elements bytewise, which is safe because they hold arena offsets, not pointers. The ranges may overlap.
 template <class T>
 void relocate(T* to, T* from, std::size_t count) {
+  before_raw_access(from, count * sizeof(T));
   std::memmove(static_cast<void*>(to), static_cast<const void*>(from), count * sizeof(T));
 }
 
@@ -196,10 +203,14 @@ void zero(T* first, std::size_t count) {
 }
 
 /// Zeroes the storage of removed elements and notifies the WriteObserver, so that it can detect later writes to them.
+/// If there is an observer, also calls `invalidate_references()`, which may move the storage.
 template <class T>
-void vacate(T* first, std::size_t count) {
+void vacate(T* first, std::size_t count, const auto& invalidate_references) {
   zero(first, count);
-  Arena::current().notify(WriteEvent::release, first, count * sizeof(T));
+  if (Arena::current().is_observed()) [[unlikely]] {
+    Arena::current_unchecked().notify(WriteEvent::release, first, count * sizeof(T));
+    invalidate_references();
+  }
 }
 
 /// Runs the elements' destructors without zeroing their storage.

@@ -128,6 +128,11 @@ class EventLog {
     if (++stored_.dropped == stored_.last) stored_.head = stored_.tail = 0;
   }
 
+  /// Reports that the pointers to events are invalid. The log must have a block.
+  [[gnu::always_inline]] void invalidate_events() const {
+    if constexpr (is_test_build) invalidate(block(), stored_.block_bytes);
+  }
+
   /// Returns the size of a stream's block after a compaction. It is smaller if the events fill at most a sixteenth.
   [[nodiscard]] static std::uint32_t compacted_block_bytes(const StoredStream& log);
   /// Tells the arena how much a compaction would save, if anything.

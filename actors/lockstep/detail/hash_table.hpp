@@ -162,12 +162,16 @@ class HashTable {
     prefetch_strings(value);
   }
 
+  /// Returns true in a quarantine if another key has taken the block of the entry at `at`.
+  [[nodiscard, gnu::always_inline]] static bool is_reused(Position at) {
+    return is_test_build && node(at.ref).hash != at.hash && quarantine::contains(&node(at.ref));
+  }
   /// Returns the reference that points to the entry at `at`: the head of its bucket, or the previous node's `next`.
   [[nodiscard]] const BlockRef& slot_of(Position at) const {
     require(!at.ref.is_null(), "HashMap iterator is at the end");
     if (size() != 0) {
       for (const BlockRef* slot = &buckets_.chain(at.hash); !slot->is_null(); slot = &node(*slot).next) {
-        if (*slot == at.ref) return *slot;
+        if (*slot == at.ref && !is_reused(at)) return *slot;
       }
     }
     trap(TrapKind::misuse, "HashMap iterator refers to an erased entry, or its HashMap has moved");

@@ -165,7 +165,7 @@ template <class Traits, class K>
 }
 
 /// Incremented whenever a Map on this thread frees a leaf or is moved. An iterator's cached leaf pointer is valid only
-/// while this counter is unchanged.
+/// while this counter is unchanged. If is_test_build, each erase increments it too.
 inline constinit thread_local std::uint64_t map_leaf_removals = 0;
 
 /// Returns the key of an entry. An entry of another type has its own overload.
@@ -266,9 +266,13 @@ class MapTree {
   }
 
   /// Returns the current position of an entry. Traps if the entry is not in the tree.
-  [[nodiscard]] Position checked(Position at) const { return is_cached(at) ? at : position_of(find_entry(at.ref)); }
+  [[nodiscard]] Position checked(Position at) const {
+    require_not_reused(at);
+    return is_cached(at) ? at : position_of(find_entry(at.ref));
+  }
   [[nodiscard]] Position first() const { return has_tree() ? position(leaf_at(first_), 0) : position_in_list(0); }
   [[nodiscard]] Position next(Position at) const {
+    require_not_reused(at);
     if (!is_cached(at)) {
       at = position_of(find_entry(at.ref));
       if (!has_tree()) return position_in_list(at.index + 1);
@@ -318,6 +322,7 @@ class MapTree {
   /// Removes an entry from the tree, but does not free it. The leaf and index cached in `at` must be current, which
   /// checked() ensures.
   void erase(Position at) {
+    if constexpr (is_test_build) ++map_leaf_removals;
     if (!has_tree()) return erase_from_list(at.index);
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
@@ -345,6 +350,7 @@ class MapTree {
   // an application: their operator< may ignore some fields, so equivalent keys may have different hashes.
   static constexpr bool has_bytewise_equality = is_word_key<K> || is_text_key<K> || !HasOwnKey<Entry>;
   static constexpr const char* before_begin = "Map iterator was decremented past begin()";
+  static constexpr const char* erased_entry = "Map iterator refers to an erased entry, or its Map has moved";
 
   struct Step {
     Inner* parent;
@@ -399,6 +405,13 @@ class MapTree {
     require(!at.ref.is_null(), "Map iterator is at the end");
     return at.leaf_removals == map_leaf_removals && at.leaf->refs[at.index] == at.ref;
   }
+  /// Traps in a quarantine if the entry at `at` has been erased, even if a new entry has taken its block.
+  [[gnu::always_inline]] static void require_not_reused([[maybe_unused]] const Position& at) {
+    if constexpr (is_test_build) {
+      const bool is_known = !at.ref.is_null() && at.leaf_removals != 0;
+      require(!is_known || !quarantine::is_freed_since(&entry(at.ref), at.leaf_removals), erased_entry);
+    }
+  }
   /// Searches for an entry. Traps if it is not in the map.
   [[nodiscard, gnu::noinline]] Place find_entry(BlockRef ref) const {
     if (!has_tree()) {
@@ -410,14 +423,15 @@ class MapTree {
   }
   [[nodiscard, gnu::noinline]] Place find_entry_by_key(BlockRef ref) const {
     const Position found = lower_bound(key_of(ref));
-    require(found.ref == ref, "Map iterator refers to an erased entry, or its Map has moved");
+    require(found.ref == ref, erased_entry);
     return {ref, found.index, found.leaf};
   }
 
   // A map without a tree.
 
   [[nodiscard]] Position position_in_list(std::uint32_t index) const {
-    return index < size_ ? Position{list().refs[index], index, &no_map_leaf} : Position{};
+    return index < size_ ? Position{list().refs[index], index, &no_map_leaf, is_test_build ? map_leaf_removals : 0}
+                         : Position{};
   }
   [[nodiscard, gnu::noinline]] Place locate_in_list(Key key) const {
     if (size_ == 0) return {};

@@ -22,11 +22,13 @@ inline constexpr std::size_t arena_guard_bytes = 256;
 class Overflow {
  public:
   [[nodiscard]] bool empty() const { return used_bytes_ == 0; }
+  /// Between these calls, empty() is false even without a block. A Quarantine thus turns off the paths for a contiguous
+  /// arena.
+  void pin() { used_bytes_ += 1; }
+  void unpin() { used_bytes_ -= 1; }
   /// Adds a zeroed block. `offset` must be the end of the previous block, if there is one.
   void append(std::uint64_t offset, std::uint64_t bytes);
 
-  /// Returns the address of an arena offset, which must be inside a block.
-  [[nodiscard, gnu::pure]] std::byte* at(std::uint64_t offset) const noexcept;
   /// Returns the bytes from an arena offset onwards, as far as they are contiguous in memory and belong to blocks.
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const noexcept;
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.

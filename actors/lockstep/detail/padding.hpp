@@ -9,6 +9,7 @@
 #include <memory>
 
 #include "lockstep/detail/canonical_nan.hpp"
+#include "lockstep/detail/invalidation.hpp"
 #include "lockstep/detail/persistent.hpp"
 
 namespace lockstep::detail {
@@ -99,6 +100,8 @@ void clear_elements(std::byte* object, TypeList<Element>) {
 
 template <class T>
 void clear_padding([[maybe_unused]] std::byte* first, [[maybe_unused]] std::size_t count) {
+  if constexpr (needs_clearing<T>) before_raw_access(first, count * sizeof(T));
+
   if constexpr (has_padding<T>) {
     for (; count != 0; --count, first += sizeof(T)) {
       if constexpr (Container<T>) {

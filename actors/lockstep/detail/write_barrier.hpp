@@ -21,6 +21,8 @@
 
 namespace lockstep {
 
+class Quarantine;
+
 class WriteBarrier : public ArenaView {
  public:
   /// Starts a step, and saves the first `root_bytes` of the first block, so that they can be written without
@@ -80,6 +82,7 @@ class WriteBarrier : public ArenaView {
     observer_ = observer;
     is_observed_ = observer != nullptr;
   }
+  [[nodiscard]] bool is_observed() const { return is_observed_; }
   /// Reports an event to the WriteObserver, if there is one. Ignores addresses outside the arena.
   void notify(WriteEvent event, const void* address, std::size_t bytes) const {
     if (is_observed_) [[unlikely]]
@@ -102,7 +105,6 @@ class WriteBarrier : public ArenaView {
 
   [[nodiscard]] Mode mode() const { return mode_; }
   void set_mode(Mode mode) { mode_ = mode; }
-  [[nodiscard]] bool is_observed() const { return is_observed_; }
   [[nodiscard]] bool is_in_head(const void* address) const { return distance_to(address) < body_begin_; }
   [[nodiscard]] std::uint64_t fresh_begin() const { return fresh_begin_; }
   /// Counts the fresh blocks as body from now on, and sends each write through the slow path.
@@ -131,6 +133,7 @@ class WriteBarrier : public ArenaView {
 
  private:
   friend class FinalStep;
+  friend class Quarantine;
   friend class QueryStep;
   friend class SealedArena;
 
@@ -149,6 +152,9 @@ class WriteBarrier : public ArenaView {
     return offset - body_begin_ < unwatched_bytes_ && log_.try_save(unit, offset / 16, units);
   }
   void before_other_write(void* address, std::size_t bytes);
+  [[nodiscard]] bool save_at(std::uint64_t begin, const void* address, std::size_t bytes, bool is_zeros,
+                             Quarantine* quarantine);
+  void before_write_at(std::uint64_t offset, void* address, std::size_t bytes);
   void note_fresh_write(const void* address, std::size_t bytes);
   [[gnu::cold]] void notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept;
 

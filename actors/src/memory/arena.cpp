@@ -5,6 +5,8 @@
 #include <cstring>
 #include <new>
 
+#include "actors/src/memory/quarantine.hpp"
+
 namespace lockstep {
 
 void Arena::format(std::byte* memory, std::uint64_t capacity_bytes, std::uint32_t root_bytes) {
@@ -27,6 +29,8 @@ bool Arena::is_image(std::span<const std::byte> image, std::uint64_t capacity_by
 }
 
 [[gnu::noinline]] void Arena::finish_other() {
+  if (Quarantine* const quarantine = Quarantine::of(*this)) quarantine->end();
+
   set_needs_finish(false);
   check_outgrown();
   clear_noted_padding();

@@ -3,6 +3,7 @@
 
 #include <cstring>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/saved_errno.hpp"
 #include "lockstep/trap.hpp"
@@ -45,6 +46,13 @@ void ArenaAllocator::inspect_free_list(std::uint32_t list) const {
     inspect(free_block(ref).next);
     inspect(free_block(ref).next_anchor);
   }
+}
+
+/// Reports a block that its container has given up, and that the allocator is about to read.
+void ArenaAllocator::report_invalid_block(BlockRef ref, std::uint32_t bytes) {
+  const std::uint64_t block_bytes = class_bytes(size_class(bytes));
+  if (Quarantine* const quarantine = Quarantine::of(*this)) quarantine->invalidate_block(ref, block_bytes);
+  notify(WriteEvent::inspect, at(ref), block_bytes);
 }
 
 inline bool ArenaAllocator::is_block(BlockRef ref, std::uint64_t bytes) const {
@@ -177,7 +185,7 @@ void ArenaAllocator::free(BlockRef ref, std::uint32_t bytes) noexcept {
   if (!is_fresh && mode() == Mode::query) return detail::note_trap(TrapKind::misuse, query_wrote);
   if (is_observed()) [[unlikely]] {
     inspect_free_list(list);
-    notify(WriteEvent::inspect, at(ref), class_bytes(list));
+    report_invalid_block(ref, bytes);
   }
   if (mode() == Mode::disposal) [[unlikely]]
     return dispose_block(ref, list, whole_units(bytes));
@@ -259,12 +267,13 @@ void ArenaAllocator::free_outgrown(BlockRef ref, std::uint32_t bytes) noexcept {
 
   Outgrown& slot = outgrown_[outgrown_count_++ % std::size(outgrown_)];
   release(slot);
-  notify(WriteEvent::inspect, at(ref), bytes);
+  if (is_observed()) report_invalid_block(ref, bytes);
   notify(WriteEvent::release, at(ref), bytes);
   slot = {ref, bytes, xxh3_64({at(ref), bytes})};
 }
 
 void ArenaAllocator::check_outgrown() const {
+  if (outgrown_count_ == 0) return;
   for (const Outgrown& block : outgrown_) check_unchanged(block);
 }
 

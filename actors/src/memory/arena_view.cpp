@@ -6,6 +6,7 @@
 #include <cstring>
 #include <utility>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/saved_errno.hpp"
 
@@ -22,12 +23,32 @@ std::byte* ArenaView::current_overflow_at(BlockRef ref) noexcept {
   return current_.arena->at(ref);
 }
 
+std::byte* ArenaView::current_overflow_element_at(BlockRef ref, std::uint64_t offset) noexcept {
+  LOCKSTEP_ASSERT(current_.arena != nullptr, "lockstep containers must be used inside a handler");
+  Quarantine* const quarantine = Quarantine::of(*current_.arena);
+  if (quarantine == nullptr) return current_.arena->at(ref) + offset;
+
+  quarantine->note_reference(ref, offset);
+  return quarantine->at(ref.offset() + offset);
+}
+
+std::byte* ArenaView::overflow_at(std::uint64_t offset) const noexcept {
+  if (const Quarantine* const quarantine = Quarantine::of(*this)) return quarantine->at(offset);
+  return overflow_.piece_at(offset).data();
+}
+
+std::uint64_t ArenaView::overflow_offset_of(const void* address) const noexcept {
+  if (const Quarantine* const quarantine = Quarantine::of(*this)) return quarantine->offset_of(address);
+  return overflow_.offset_of(address);
+}
+
 bool ArenaView::is_zero(std::span<const std::byte> bytes) {
   static constexpr std::byte zero_page[page_bytes] = {};
   return std::memcmp(bytes.data(), zero_page, bytes.size()) == 0;
 }
 
 std::span<std::byte> ArenaView::piece_at(std::uint64_t offset) const {
+  if (Quarantine* const quarantine = Quarantine::of(*this)) return quarantine->piece_at(offset);
   if (offset >= contiguous_bytes_) return overflow_.piece_at(offset);
   return {base_ + offset, image().size() - offset};
 }
@@ -39,6 +60,9 @@ void ArenaView::reserve_guard(std::uint64_t min_bytes) {
 }
 
 void ArenaView::add_overflow(std::uint64_t offset, std::uint64_t bytes) {
+  Quarantine* const quarantine = Quarantine::of(*this);
+  if (quarantine != nullptr && quarantine->place_block(offset, bytes)) return;
+
   const detail::SavedErrno saved;
   contiguous_bytes_ = std::min(contiguous_bytes_, offset);
   overflow_.append(offset, bytes);
@@ -65,7 +89,10 @@ void ArenaView::move_from_overflow(std::uint64_t begin, std::uint64_t end) {
 }
 
 void ArenaView::drop_overflow(std::uint64_t memory_bytes) {
-  overflow_.clear();
+  if (has_overflow()) {
+    if (Quarantine* const quarantine = Quarantine::of(*this)) quarantine->end();
+    overflow_.clear();
+  }
   contiguous_bytes_ = memory_bytes;
 }
 

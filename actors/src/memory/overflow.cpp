@@ -50,10 +50,6 @@ void Overflow::Free::operator()(std::byte* memory) const {
   ::munmap(memory, mapped_bytes);
 }
 
-std::byte* Overflow::at(std::uint64_t offset) const noexcept {
-  return piece_at(offset).data();
-}
-
 std::span<std::byte> Overflow::piece_at(std::uint64_t offset) const noexcept {
   const auto extent = std::find_if(extents_.rbegin(), extents_.rend(),
                                    [offset](const Extent& each) { return offset - each.offset < each.used; });

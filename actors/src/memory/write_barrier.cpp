@@ -3,24 +3,49 @@
 
 #include <algorithm>
 #include <cstring>
+#include <vector>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/saved_errno.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
+namespace {
+
+/// Like UndoLog::save(), for an arena whose bytes may have moved.
+[[gnu::cold, gnu::noinline]] bool save_quarantined(Quarantine& quarantine, UndoLog& log, std::uint64_t begin,
+                                                   std::uint64_t end) {
+  const detail::SavedErrno saved;
+  const std::uint64_t first = begin - begin % 16;
+  std::vector<std::byte> units(padded_bytes(end) - first);
+  quarantine.read(first, units);
+
+  const std::uintptr_t base = reinterpret_cast<std::uintptr_t>(units.data()) - first;
+  return log.save(reinterpret_cast<const std::byte*>(base), begin, end);
+}
+
+}  // namespace
 
 [[gnu::noinline]] void WriteBarrier::before_write(void* address, std::size_t bytes) {
   if (!try_save(address, (reinterpret_cast<std::uintptr_t>(address) % 16 + bytes + 15) / 16))
     before_other_write(address, bytes);
 }
 
-[[gnu::noinline]] void WriteBarrier::before_other_write(void* address, std::size_t bytes) {
-  notify(WriteEvent::declare, address, bytes);
-  if (distance_to(address) >= fresh_begin_) return note_fresh_write(address, bytes);
+[[gnu::always_inline]] inline void WriteBarrier::before_write_at(std::uint64_t offset, void* address,
+                                                                 std::size_t bytes) {
+  if (offset >= fresh_begin_) return note_fresh_write(address, bytes);
   if (mode_ == Mode::query && bytes != 0) detail::trap(TrapKind::misuse, query_wrote);
   if (!save_other(address, bytes)) trap_full_log();
+}
+
+[[gnu::noinline]] void WriteBarrier::before_other_write(void* address, std::size_t bytes) {
+  if (!is_observed_) [[likely]]
+    return before_write_at(distance_to(address), address, bytes);
+
+  notify_observer(WriteEvent::declare, address, bytes);
+  before_write_at(offset_of(address), address, bytes);
 }
 
 void WriteBarrier::preserve(const void* address, std::size_t bytes) {
@@ -35,8 +60,8 @@ void WriteBarrier::preserve(const void* address, std::size_t bytes) {
          save_other(address, bytes);
 }
 
-[[gnu::noinline]] bool WriteBarrier::save_other(const void* address, std::size_t bytes, bool is_zeros) {
-  std::uint64_t begin = distance_to(address);
+[[gnu::always_inline]] inline bool WriteBarrier::save_at(std::uint64_t begin, const void* address, std::size_t bytes,
+                                                         bool is_zeros, Quarantine* quarantine) {
   if (begin >= fresh_begin_) note_fresh_write(address, bytes);
   // Save the unit around an empty range, as the fast path does. Both paths must use the same space in the log.
   if (begin >= fresh_begin_ || begin + bytes <= body_begin_ || begin % 16 + bytes == 0) return true;
@@ -53,7 +78,14 @@ void WriteBarrier::preserve(const void* address, std::size_t bytes) {
     const detail::SavedErrno saved;
     owner().before_change(index(), begin, end);
   }
+  if (quarantine != nullptr && !is_zeros) return save_quarantined(*quarantine, log_, begin, end);
   return log_.save(is_zeros ? nullptr : base(), begin, end);
+}
+
+[[gnu::noinline]] bool WriteBarrier::save_other(const void* address, std::size_t bytes, bool is_zeros) {
+  if (is_observed_) [[unlikely]]
+    return save_at(offset_of(address), address, bytes, is_zeros, Quarantine::of(*this));
+  return save_at(distance_to(address), address, bytes, is_zeros, nullptr);
 }
 
 /// Shortens the unwritten end of a large fresh block. Ignores other addresses.
@@ -84,8 +116,10 @@ void WriteBarrier::forget_padded(BlockRef ref, std::uint32_t bytes) noexcept {
 
 void WriteBarrier::notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept {
   const detail::SavedErrno saved;
-  if (bytes != 0 && contains(address))
-    observer_->on_write_event(static_cast<const Arena&>(*this), event, offset_of(address), bytes);
+  if (bytes == 0 || !contains(address)) return;
+
+  if (Quarantine* const quarantine = Quarantine::of(*this)) quarantine->unpoison(address, bytes);
+  observer_->on_write_event(static_cast<const Arena&>(*this), event, offset_of(address), bytes);
 }
 
 void WriteBarrier::absorb_fresh() {

@@ -229,7 +229,7 @@ HostedSaver::HostedSaver(const HostedType& type, std::uint64_t expected_bytes)
     : type_(type), conversions_(identity_conversions(type.saved_table())) {
   const std::uint64_t bytes = padded_bytes(page_bytes + type.log_offset + expected_bytes + expected_bytes / 4);
   memory_.append(0, bytes);
-  Arena::format(memory_.at(0), target_.capacity_bytes());
+  Arena::format(memory_.piece_at(0).data(), target_.capacity_bytes());
   limit_bytes = target_.owner().limit_bytes;
 
   temporary_.attach(*this, {.bytes = memory_.piece_at(0)});  // It never commits, so it needs no hash.

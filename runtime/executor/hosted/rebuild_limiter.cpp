@@ -62,7 +62,7 @@ void RebuildLimiter::check_use(const Arena& arena) {
 
 RebuildLimiter::Key RebuildLimiter::key_of(const Arena& arena) const {
   const Delivery& delivery = executor_.host().delivery();
-  return {address_in(arena.image()), {delivery.target.type, delivery.message_type, delivery.principal}};
+  return {address_of_actor(arena), {delivery.target.type, delivery.message_type, delivery.principal}};
 }
 
 void RebuildLimiter::forget_earlier_batch() {

@@ -300,6 +300,14 @@ def test_ubsan_links_and_reports_in_one_command(work, pkg_config_path, each_comp
     assert "signed integer overflow" in subprocess.run("./a.out", capture_output=True, text=True).stderr
 
 
+def test_asan_reports_invalidated_references_with_the_installed_library(work, prefix, pkg_config_path):
+    run(prefix / "bin/lockstep-flatc", f"{source}/actors/testing/test_messages.fbs")
+    sources = f"{source}/test_kit/invalidation_test.cpp", f"{source}/tests/doctest_main.cpp"
+    flags = sdk_flags(pkg_config_path, "--cflags", "--libs")
+    run(*compiler.split(), "-std=c++23", "-g1", "-fsanitize=address", "-I.", *sources, *flags)
+    run("./a.out")
+
+
 def test_a_cmake_release_program_agrees_with_its_library_about_ndebug(work, prefix):
     (work / "risk.hpp").write_text("#ifndef NDEBUG\n#error NDEBUG is not defined\n#endif\n")
     (work / "main.cpp").write_text('#include "risk.hpp"\nint main() {}')

@@ -32,7 +32,7 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
       newest_index_(options_.newest_index),
       work_{.batch = options_.saved ? options_.saved->checkpoint.batch : newest_index_,
             .executed_ns = options_.replayed_ns},
-      schedule_(options_.triggers, work_.batch),
+      schedule_(options_.triggers, work_.batch, options_.start_bytes),
       ended_(execution.executors()) {
   LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "genesis record must fit the snapshot header");
   metrics_.last_index.set(work_.batch);
@@ -390,7 +390,7 @@ int SnapshotAgent::store(std::int64_t now_ns) {
     finish(reply().failure);
     return 1;
   }
-  schedule_.cover(covered_work_);
+  schedule_.cover(covered_work_, control_.file_bytes);
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
   metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));

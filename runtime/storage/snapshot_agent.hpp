@@ -67,6 +67,7 @@ class SnapshotAgent final : public Agent {
     std::uint64_t newest_index = 0;  ///< Index of the newest usable snapshot that the hard state lists, or 0.
     /// A later snapshot from which the node has started. The agent stores it once a majority has confirmed its state.
     std::optional<WrittenSnapshot> saved = {};
+    std::uint64_t start_bytes = 0;           ///< The size of the snapshot from which the node has started, or 0.
     std::uint64_t replayed_bytes = 0;        ///< The size of the records that the node replayed at startup.
     std::uint64_t replayed_ns = 0;           ///< The time that this took.
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.

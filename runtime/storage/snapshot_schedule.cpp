@@ -37,16 +37,23 @@ void SnapshotSchedule::update(const JournalWork& work, std::uint64_t state_bytes
   while (catch_up_cost_ns(samples_[1], work_) > 2 * install_ns() + own_history_ns) samples_.pop_front();
 }
 
+/// Returns the size to which the intervals between snapshots are proportional. It ignores the growth of a large state
+/// since the newest snapshot, because a state that grows as fast as the journal would postpone the next one forever.
+std::uint64_t SnapshotSchedule::interval_scale_bytes() const {
+  constexpr std::uint64_t large_state_bytes = 256U << 20U;
+  return std::min(state_bytes_, std::max(snapshot_bytes_, large_state_bytes));
+}
+
 bool SnapshotSchedule::is_replay_too_long() const {
   constexpr std::uint64_t snapshot_ns_per_byte = 4;  // To copy, write and verify.
   constexpr std::uint64_t least_gain = 10;           // Keeps snapshots to a tenth of the work.
   if (triggers_.every_replay_ns == 0) return false;
   return replay_cost_ns(covered_, work_) >=
-         std::max(triggers_.every_replay_ns, least_gain * snapshot_ns_per_byte * state_bytes_);
+         std::max(triggers_.every_replay_ns, least_gain * snapshot_ns_per_byte * interval_scale_bytes());
 }
 
 std::uint64_t SnapshotSchedule::every_bytes() const {
-  return triggers_.every_bytes.value_or(std::max<std::uint64_t>(1U << 30U, state_bytes_));
+  return triggers_.every_bytes.value_or(std::max<std::uint64_t>(1U << 30U, interval_scale_bytes()));
 }
 
 bool SnapshotSchedule::is_journal_too_large(std::uint64_t retained_bytes, std::uint64_t affordable_bytes) const {
@@ -54,10 +61,12 @@ bool SnapshotSchedule::is_journal_too_large(std::uint64_t retained_bytes, std::u
   const std::uint64_t record_bytes = work_.record_bytes - covered_.record_bytes;
   if (record_bytes >= every_bytes()) return true;
   // An entry has 104 bytes, so the entries take at most 26 MiB or a tenth of the state's size.
-  if (triggers_.keeps_log_entries && batches >= std::max<std::uint64_t>(1U << 18U, state_bytes_ / 1024)) return true;
+  if (triggers_.keeps_log_entries && batches >= std::max<std::uint64_t>(1U << 18U, interval_scale_bytes() / 1024))
+    return true;
   // Padding matters only for the disk: the journal since the second newest snapshot cannot be pruned.
   const std::uint64_t disk_bytes = record_bytes + batches * triggers_.batch_overhead_bytes;
-  const std::uint64_t least_bytes = triggers_.every_bytes.value_or(std::max<std::uint64_t>(16U << 20U, state_bytes_));
+  const std::uint64_t least_bytes =
+      triggers_.every_bytes.value_or(std::max<std::uint64_t>(16U << 20U, interval_scale_bytes()));
   return disk_bytes >= std::min(std::max(retained_bytes / 2, least_bytes), affordable_bytes);
 }
 

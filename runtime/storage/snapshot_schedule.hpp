@@ -19,7 +19,7 @@ struct JournalWork {
 };
 
 struct SnapshotTriggers {
-  /// Bytes of records between snapshots. 0 disables all triggers. If unset, it follows the size of the state.
+  /// Bytes of records between snapshots. 0 disables all triggers. If unset, it follows the newest snapshot's size.
   std::optional<std::uint64_t> every_bytes = 0;
   std::uint64_t every_replay_ns = 0;  ///< The least replay time that a snapshot must save, or 0 to ignore that time.
   std::uint64_t batch_overhead_bytes = 0;  ///< The disk space of a batch beyond its records.
@@ -30,13 +30,17 @@ struct SnapshotTriggers {
 
 class SnapshotSchedule {
  public:
-  SnapshotSchedule(const SnapshotTriggers& triggers, std::uint64_t start_index)
-      : triggers_(triggers), work_{start_index}, covered_(work_), samples_{work_} {}
+  /// `snapshot_bytes` is the size of the snapshot from which the node started, or 0.
+  SnapshotSchedule(const SnapshotTriggers& triggers, std::uint64_t start_index, std::uint64_t snapshot_bytes)
+      : triggers_(triggers), snapshot_bytes_(snapshot_bytes), work_{start_index}, covered_(work_), samples_{work_} {}
 
   /// Takes the current totals, which must not decrease.
   void update(const JournalWork& work, std::uint64_t state_bytes);
-  /// Records that a stored snapshot covers `work`.
-  void cover(const JournalWork& work) { covered_ = work; }
+  /// Records that a stored snapshot of `snapshot_bytes` covers `work`.
+  void cover(const JournalWork& work, std::uint64_t snapshot_bytes) {
+    covered_ = work;
+    snapshot_bytes_ = snapshot_bytes;
+  }
 
   /// Returns true if a snapshot would save much more replay time than it costs.
   [[nodiscard]] bool is_replay_too_long() const;
@@ -51,11 +55,13 @@ class SnapshotSchedule {
   [[nodiscard]] std::uint64_t far_behind_index() const;
 
  private:
+  [[nodiscard]] std::uint64_t interval_scale_bytes() const;
   [[nodiscard]] std::uint64_t install_ns() const;
   [[nodiscard]] std::uint64_t first_batch_within(std::uint64_t cost_ns) const;
 
   SnapshotTriggers triggers_;
   std::uint64_t state_bytes_ = 0;
+  std::uint64_t snapshot_bytes_;  // Of the newest snapshot.
   JournalWork work_;
   JournalWork covered_;
   std::deque<JournalWork> samples_;  // Earlier values of work_, as far back as a peer may get the log. Never empty.

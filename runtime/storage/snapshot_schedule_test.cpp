@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include <vector>
+
 namespace lockstep::snapshot_schedule_test {
 
 constexpr std::uint64_t gib = 1U << 30U;
@@ -13,7 +15,7 @@ constexpr SnapshotTriggers defaults{
 /// Returns the seconds until a snapshot is due, if each second adds `rate`.
 std::uint64_t seconds_until_due(const SnapshotTriggers& triggers, const JournalWork& rate, std::uint64_t state_bytes,
                                 std::uint64_t affordable_bytes = UINT64_MAX) {
-  SnapshotSchedule schedule(triggers, 0);
+  SnapshotSchedule schedule(triggers, 0, state_bytes);
   for (std::uint64_t seconds = 1;; ++seconds) {
     const JournalWork work{seconds * rate.batch, seconds * rate.record_bytes, seconds * rate.executed_ns};
     schedule.update(work, state_bytes);
@@ -21,7 +23,7 @@ std::uint64_t seconds_until_due(const SnapshotTriggers& triggers, const JournalW
       return schedule.is_replay_too_long() || schedule.is_journal_too_large(16 * gib, affordable_bytes);
     };
     if (!is_due()) continue;
-    schedule.cover(work);
+    schedule.cover(work, state_bytes);
     CHECK_FALSE(is_due());
     return seconds;
   }
@@ -36,7 +38,7 @@ TEST_CASE("padding causes a snapshot only to bound the journal's disk space") {
 }
 
 TEST_CASE("snapshots let a small journal budget be kept, unless the state is larger") {
-  SnapshotSchedule schedule(defaults, 0);
+  SnapshotSchedule schedule(defaults, 0, 0);
   schedule.update({1, gib / 16, 0}, 1000);
   CHECK(schedule.is_journal_too_large(gib / 8, UINT64_MAX));
   CHECK_FALSE(schedule.is_journal_too_large(gib / 4, UINT64_MAX));
@@ -53,13 +55,43 @@ TEST_CASE("the interval between snapshots grows with their cost") {
   CHECK(seconds_until_due(defaults, writing, 4 * gib) == 32);
 }
 
+TEST_CASE("a state that grows as fast as the journal does not postpone the next snapshot") {
+  struct Row {
+    JournalWork rate;
+    std::uint64_t start_bytes;
+    std::vector<std::uint64_t> snapshot_seconds;
+  };
+  // The state grows by a quarter of a GiB in each second.
+  const Row rows[] = {
+      {.rate = {100, gib / 8, 0}, .start_bytes = 0, .snapshot_seconds = {8, 24, 72}},
+      {.rate = {100, gib / 8, 0}, .start_bytes = 4 * gib, .snapshot_seconds = {32, 128}},
+      {.rate = {10, 1000, second_ns}, .start_bytes = 0, .snapshot_seconds = {11, 130}},
+  };
+
+  for (const Row& row : rows) {
+    SnapshotSchedule schedule(defaults, 0, row.start_bytes);
+    std::vector<std::uint64_t> snapshot_seconds;
+    for (std::uint64_t seconds = 1; seconds <= 200; ++seconds) {
+      const JournalWork work{seconds * row.rate.batch, seconds * row.rate.record_bytes, seconds * row.rate.executed_ns};
+      const std::uint64_t state_bytes = row.start_bytes + seconds * gib / 4;
+      schedule.update(work, state_bytes);
+      if (!schedule.is_replay_too_long() && !schedule.is_journal_too_large(8 * state_bytes + 16 * gib, UINT64_MAX))
+        continue;
+
+      schedule.cover(work, state_bytes);
+      snapshot_seconds.push_back(seconds);
+    }
+    CHECK(snapshot_seconds == row.snapshot_seconds);
+  }
+}
+
 TEST_CASE("snapshots bound the memory of a member's log entries") {
   CHECK(seconds_until_due({.every_bytes = gib, .keeps_log_entries = true}, {1024, 1024, 0}, gib) == 1024);
 }
 
 TEST_CASE("peers get the log only while it is cheaper than a snapshot") {
   const auto after = [](std::uint64_t seconds, std::uint64_t state_bytes) {
-    SnapshotSchedule schedule(defaults, 0);
+    SnapshotSchedule schedule(defaults, 0, 0);
     for (std::uint64_t batch = 1; batch <= 10 * seconds; ++batch)
       schedule.update({batch, 0, batch * second_ns / 10}, state_bytes);
     return schedule;

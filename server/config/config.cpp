@@ -329,8 +329,8 @@ std::vector<Key> make_config_keys() {
       text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
       budget("snapshots", "every_bytes", &NodeConfig::snapshot_every_bytes,
-             "Take a snapshot after this many bytes of records. auto is the state's size, and at least 1 GiB. 0 "
-             "disables automatic snapshots."),
+             "Take a snapshot after this many bytes of records. auto is the last snapshot's size, and at least 1 GiB. "
+             "0 disables automatic snapshots."),
       integer("snapshots", "every_replay_ms", &NodeConfig::snapshot_every_replay_ms, 0, 86'400'000,
               "Also take a snapshot when replaying from the last one would take this long, and ten times as long as "
               "the snapshot. 0 disables this."),

@@ -705,6 +705,7 @@ void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
     const SnapshotReader& saved = *plan.start.snapshot;
     options.saved = WrittenSnapshot{checkpoint_of(saved.header()), saved.digest(), saved.header().total_bytes};
   }
+  if (plan.start.snapshot) options.start_bytes = plan.start.snapshot->header().total_bytes;
   options.replayed_bytes = replayed_.record_bytes;
   options.replayed_ns = replayed_.record_bytes == 0 ? 0 : static_cast<std::uint64_t>(replay_ns);
   options.segment_bytes = config_.segment_bytes;

@@ -69,6 +69,7 @@ unit_tests = {
 
   'backup': ['tools', [backup_tests], [replay_dep, common_deps]],
   'matching_engine': ['tools', [matching_engine_tests], [replay_dep, matching_dep, common_deps]],
+  'outbox_actor': ['tools', [outbox_tests], [replay_dep, outbox_dep, common_deps]],
   'replay': ['tools', [replay_tests], [replay_dep, drawing_dep, common_deps]],
   'tools': ['tools', [tools_tests], [tools_dep, drawing_dep, bank_dep, kv_dep, common_deps]],
 }

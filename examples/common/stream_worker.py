@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Moves the events of a HeldStream to another system. The outbox, Kafka and history examples share this module.
+"""Moves the events of a HeldStream to another system. The outbox, Kafka, history and ledger examples use this module.
 
 A worker keeps no state. The stream holds each event until the worker has delivered and released it, so the worker may
 be killed at any line, and several workers may run at once."""

@@ -73,7 +73,6 @@ end_to_end = {
   'examples/game': [game, typescript],
   'examples/kafka': [accounts],
   'examples/kv_commands': [kv],
-  'examples/ledger': [ledger_example],
   'examples/matching_engine': [matching_engine, lockstep],
   'examples/outbox': [outbox],
   'examples/stream_worker': [],
@@ -176,6 +175,10 @@ test('groups_demo', python, args: [files('../../demos/groups.py'), meson.project
   env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
 test('kafka_campaign', python, args: [pytest, files('examples/kafka_campaign_test.py')], env: pytest_env, depends: [accounts, lockstep],
   suite: 'campaign', timeout: 900, priority: 20)
+foreach name, cases : {'ledger': 'not 30_million', 'ledger_campaign': '30_million'}
+  test(name, python, args: [pytest, files('examples/ledger_test.py'), '-k', cases], env: pytest_env,
+    depends: [ledger_example, ledger_model], suite: name == 'ledger' ? 'end_to_end_rest' : 'campaign', timeout: 1800)
+endforeach
 slow_history = 'postgresql or worker_killed or after_kills'
 foreach name, cases : {'history': 'not (@0@)'.format(slow_history), 'history_campaign': slow_history}
   test(name, python, args: [pytest, files('examples/history_test.py'), '-k', cases], env: pytest_env, depends: [accounts, lockstep],

@@ -37,6 +37,7 @@ sample_journal = f"{build}/tests/programs/bank_clients/sample_journal"
 inspected = [f"{build}/tests/programs/inspected/inspected_O{level}" for level in (0, 3)]
 trapping = [f"{build}/tests/programs/trapping/trapping_O{level}" for level in (0, 2)]
 ledgers = [f"{build}/tests/programs/ledger/ledger-{release}" for release in (1, 2, 3)]
+ledger_model = f"{build}/tests/programs/ledger_model/ledger_model"
 ledger_variant = f"{build}/tests/programs/ledger/ledger_variant"
 profiler = f"{build}/tests/programs/ledger/libprofiler.so"
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"

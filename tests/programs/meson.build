@@ -13,6 +13,7 @@ subdir('chronicle')
 subdir('echo')
 subdir('hosted')
 subdir('inspected')
+subdir('ledger_model')
 subdir('market')
 subdir('poison')
 subdir('patient')  # It uses the messages of poison.

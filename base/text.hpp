@@ -59,6 +59,11 @@ template <std::integral Number>
   return leading_zero ? std::nullopt : std::optional(number);
 }
 
+/// Returns "Branch" for the name "bank.Branch".
+[[nodiscard]] inline std::string_view without_namespace(std::string_view name) {
+  return name.substr(name.rfind('.') + 1);
+}
+
 /// Formats 1234567 as "1,234,567".
 [[nodiscard]] inline std::string with_separators(std::uint64_t number) {
   std::string digits = std::to_string(number);

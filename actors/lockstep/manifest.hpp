@@ -12,6 +12,7 @@
 #include <cstdint>
 #include <expected>
 #include <map>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -57,6 +58,9 @@ class Manifest {
   [[nodiscard]] const std::map<std::string, std::uint32_t>& actor_ids() const { return actor_ids_; }
   /// Returns the id of the actor type that has or had this name, or 0.
   [[nodiscard]] std::uint32_t actor_id(const std::string& name) const;
+  /// Returns the ids of the actor types that a person can mean by `name`, which may lack its namespace. A full name
+  /// matches only its own type.
+  [[nodiscard]] std::set<std::uint32_t> match_actor_types(std::string_view name) const;
   /// Returns the name that an actor type has in states(), or an empty string.
   [[nodiscard]] std::string actor_name(std::uint32_t id) const;
   /// Makes actor_id() also accept the names that `later` has given to these actor types. Not thread-safe.

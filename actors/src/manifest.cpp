@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/manifest.hpp"
+#include "base/text.hpp"
 
 #include <fmt/format.h>
 
@@ -164,6 +165,15 @@ void Manifest::find_actor_ids() {
 std::uint32_t Manifest::actor_id(const std::string& name) const {
   const auto found = actor_ids_.find(name);
   return found != actor_ids_.end() ? found->second : 0;
+}
+
+std::set<std::uint32_t> Manifest::match_actor_types(std::string_view name) const {
+  std::set<std::uint32_t> matches;
+  for (const auto& [full_name, id] : actor_ids_) {
+    if (full_name == name) return {id};
+    if (without_namespace(full_name) == name) matches.insert(id);
+  }
+  return matches;
 }
 
 std::string Manifest::actor_name(std::uint32_t id) const {

@@ -31,7 +31,7 @@ Checked<const Item*> find_named(std::span<const Item> items, std::string_view wa
     if (!std::invoke(is_visible, item)) continue;
     const std::string_view name = item.*name_of;
     if (name == wanted) return &item;
-    if (name.substr(name.rfind('.') + 1) == wanted && ++matches == 1) found = &item;
+    if (without_namespace(name) == wanted && ++matches == 1) found = &item;
   }
   if (matches == 1) return found;
   std::string names;
@@ -43,17 +43,10 @@ Checked<const Item*> find_named(std::span<const Item> items, std::string_view wa
 
 /// Finds an actor type by any name that it has or had, with or without its namespace.
 Checked<const ActorType*> find_actor_type(const Application& application, std::string_view wanted) {
-  std::uint32_t found = 0;
-  bool is_ambiguous = false;
-  for (const auto& [name, id] : application.manifest().actor_ids()) {
-    if (name == wanted) return application.actor(id);
-    if (std::string_view(name).substr(name.rfind('.') + 1) != wanted) continue;
-    is_ambiguous |= found != 0 && found != id;
-    found = id;
-  }
-  if (found != 0 && !is_ambiguous) return application.actor(found);
+  const auto matches = application.manifest().match_actor_types(wanted);
+  if (matches.size() == 1) return application.actor(*matches.begin());
   return reject(problems::not_found,
-                fmt::format("{} actor type '{}'; available: {}", found == 0 ? "unknown" : "ambiguous", wanted,
+                fmt::format("{} actor type '{}'; available: {}", matches.empty() ? "unknown" : "ambiguous", wanted,
                             join(application.actors(), ", ", &ActorType::name)));
 }
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/core/actor_names.hpp"
+#include "base/text.hpp"
 
 #include <fmt/format.h>
 
@@ -79,7 +80,8 @@ std::string join_state_path(const std::string& parent, const std::string& field)
 
 Result<StateSelection> StateSelection::parse(const Manifest& manifest, const std::string& text) {
   if (text.empty()) return StateSelection{};
-  if (const std::uint32_t type = manifest.actor_id(text)) return StateSelection{.type = type};
+  if (const auto types = manifest.match_actor_types(text); types.size() == 1)
+    return StateSelection{.type = *types.begin()};
   const ActorPath path = LOCKSTEP_TRY(parse_actor_path(manifest, text));
   return StateSelection{path.actor.type, path.actor, path.field};
 }
@@ -103,27 +105,37 @@ Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor
   return steps;
 }
 
-Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view text) {
-  std::string names;
-  for (const auto& [name, type] : manifest.actor_ids()) {
-    if (manifest.states().contains(name)) names += (names.empty() ? "" : ", ") + name;
-    if (!text.starts_with(name + '/')) continue;
-    const StateDescriptor& descriptor = actor_descriptor(manifest, {type});
-    const KeyRule keys = manifest.keys(manifest.actor_name(type));
-    std::string_view rest = text.substr(name.size() + 1);
-    const std::optional<std::string> quoted = detail::take_quoted_key(rest);
-    const auto actor = keys.parse(type, quoted ? *quoted : take_bare_key(keys, descriptor.root(), rest));
-    if (!actor || (!rest.empty() && !rest.starts_with('.')))
-      return fail(ErrorCode::usage,
-                  fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is {}", text,
-                              keys.is_integer() ? "a number" : keys.describe()));
-    const std::string field(rest.substr(rest.empty() ? 0 : 1));
-    LOCKSTEP_TRY(parse_field_path(descriptor, field));
-    return ActorPath{*actor, field};
+std::optional<std::uint32_t> take_actor_type(const Manifest& manifest, std::string_view& text) {
+  // A name can itself contain a slash.
+  for (std::size_t slash = text.find('/'); slash != std::string_view::npos; slash = text.find('/', slash + 1)) {
+    const auto types = manifest.match_actor_types(text.substr(0, slash));
+    if (types.size() != 1) continue;
+    text.remove_prefix(slash + 1);
+    return *types.begin();
   }
-  return fail(ErrorCode::usage,
-              fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where TYPE is one of: {}", text,
-                          names));
+  return std::nullopt;
+}
+
+Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view text) {
+  std::string_view rest = text;
+  const std::optional<std::uint32_t> type = take_actor_type(manifest, rest);
+  if (!type)
+    return fail(ErrorCode::usage,
+                fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where TYPE is one of: {}",
+                            text, join(manifest.states(), ", ", [](const auto& state) { return state.first; })));
+
+  const StateDescriptor& descriptor = actor_descriptor(manifest, {*type});
+  const KeyRule keys = manifest.keys(manifest.actor_name(*type));
+  const std::optional<std::string> quoted = detail::take_quoted_key(rest);
+  const auto actor = keys.parse(*type, quoted ? *quoted : take_bare_key(keys, descriptor.root(), rest));
+  if (!actor || (!rest.empty() && !rest.starts_with('.')))
+    return fail(ErrorCode::usage,
+                fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is {}", text,
+                            keys.is_integer() ? "a number" : keys.describe()));
+
+  const std::string field(rest.substr(rest.empty() ? 0 : 1));
+  LOCKSTEP_TRY(parse_field_path(descriptor, field));
+  return ActorPath{*actor, field};
 }
 
 }  // namespace lockstep

@@ -43,6 +43,10 @@ struct ActorPath {
   std::string field;  ///< A path for StateView. Empty for the whole actor.
 };
 
+/// Removes `TYPE/` from the start of `text`, and returns the type's id. TYPE may lack its namespace. Returns nullopt
+/// unless exactly one type matches.
+[[nodiscard]] std::optional<std::uint32_t> take_actor_type(const Manifest& manifest, std::string_view& text);
+
 /// Parses TYPE/KEY[.FIELD]. Checks the field against the type, without any state. An error lists the valid names.
 [[nodiscard]] Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view text);
 

@@ -21,6 +21,7 @@
 #include "clients/cpp/subscriber.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/client_types.hpp"
+#include "replay/core/actor_names.hpp"
 #include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"
 #include "server/admin/admin_client.hpp"
@@ -98,22 +99,24 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
 
 /// Resolves an argument such as bank.Branch/3. The error lists the valid names.
 Result<NamedActor> find_named_actor(const Application& application, const std::string& text) {
-  const auto& ids = application.manifest().actor_ids();
-  const auto named =
-      std::ranges::find_if(ids, [&](const auto& each) { return (text + '/').starts_with(each.first + '/'); });
-  const std::string name = named != ids.end() ? named->first : text.substr(0, text.find('/'));
-  const ActorType* const type = named != ids.end() ? application.actor(named->second) : nullptr;
-  if (type == nullptr)
+  const std::string with_slash = text.contains('/') ? text : text + '/';
+  std::string_view key = with_slash;
+  const std::optional<std::uint32_t> id = take_actor_type(application.manifest(), key);
+  if (!id) {
+    const std::string name = text.substr(0, text.find('/'));
     return fail(ErrorCode::usage,
-                fmt::format("unknown actor type '{}'; available types: {}", name,
+                fmt::format("{} actor type '{}'; available types: {}",
+                            application.manifest().match_actor_types(name).empty() ? "unknown" : "ambiguous", name,
                             join(application.actors(), ", ", [](const ActorType& each) { return each.name; })));
-  const std::string_view key = std::string_view(text).substr(std::min(text.size(), name.size() + 1));
+  }
+
+  const ActorType* const type = application.actor(*id);
   std::string_view rest = key;
   const std::optional<std::string> unquoted = detail::take_quoted_key(rest);
   if (const auto address = type->keys.parse(type->id, unquoted && rest.empty() ? *unquoted : key))
     return NamedActor{type, *address};
   return fail(ErrorCode::usage,
-              fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text, name,
+              fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text, type->name,
                           type->keys.is_integer() ? std::to_string(type->keys.first) : type->keys.example(),
                           type->keys.describe()));
 }
@@ -149,13 +152,23 @@ struct MessageOptions {
   [[nodiscard]] const char* noun() const { return is_query ? "query" : "request"; }
 };
 
+/// Returns the full name of the one accepted message that has this name without its namespace, or else `name`.
+std::string_view full_message_name(const ActorType& actor, std::string_view name) {
+  std::vector<std::string_view> matches;
+  for (const Handler& handler : actor.handlers)
+    if (handler.is_accepted() && without_namespace(handler.message_name) == name)
+      matches.emplace_back(handler.message_name);
+  return matches.size() == 1 ? matches[0] : name;
+}
+
 /// Resolves the message name. The error lists the valid names.
 Result<std::uint32_t> find_message_type(const ActorType& actor, const MessageOptions& options) {
+  const std::string_view name = full_message_name(actor, options.message);
   std::vector<std::string> available;
   const char* hint = "";
   for (const Handler& handler : actor.handlers) {
     if (!handler.is_accepted()) continue;
-    const bool is_named = handler.message_name == options.message;
+    const bool is_named = handler.message_name == name;
     if (handler.is_query() == options.is_query) {
       if (is_named) return handler.message_type;
       available.emplace_back(handler.message_name);

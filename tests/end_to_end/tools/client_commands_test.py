@@ -36,6 +36,7 @@ def commands_work_on_every_member(cluster):
 
 def errors_list_the_valid_names(cluster):
     fails(2, ["use `query`", "bank.Deposit"], *on(cluster, 0, "send", "bank.Branch/3", "bank.GetBalance"))
+    fails(2, ["of bank.Branch (it is a query"], *on(cluster, 0, "send", "Branch/3", "GetTotal"))
     fails(2, ["bank.Credit is not a request"], *on(cluster, 0, "send", "bank.Branch/3", "bank.Credit"))
     fails(2, ["amuont"], *on(cluster, 0, *deposit[:3], '{"amuont": 1}'))
     fails(2, ["available streams: postings"], *on(cluster, 0, "subscribe", "bank.Branch/3", "news"))

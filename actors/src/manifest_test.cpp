@@ -260,4 +260,58 @@ TEST_CASE("a schema with 64-bit offsets is rejected with the name of the field")
   CHECK(added.error().starts_with("app.File.data uses 64-bit offsets"));
 }
 
+struct Wide {
+  std::int64_t first, second;
+  Vector<std::int64_t> third, fourth;
+};
+struct Narrow {
+  std::int32_t first, second;
+  Vector<std::int32_t> third, fourth;
+};
+
+TEST_CASE("a plan names each field that cannot be converted, even if their types are equal") {
+  const std::vector<ActorType> actors{actor_type<Wallet<Narrow>>};
+  const UpgradePlan plan = plan_upgrade(manifest_of<Wallet<Wide>>(), Application(actors, compile({})));
+  for (const char* const field : {"money.first", "money.second", "money.third[]", "money.fourth[]"})
+    CHECK(plan.text().contains(std::string(field) + " cannot be converted"));
+}
+
+struct Hooked {
+  std::int64_t balance;
+  void migrate(From<1>, StateView) {}
+};
+struct Upgraded {
+  static constexpr auto name = "shop.Upgraded";
+  using Accepts = lockstep::Accepts<Bump>;
+  Hooked money;
+  void on(const Bump&, Context&) {}
+  void upgraded(From<1>, Context&) {}
+};
+
+TEST_CASE("a plan lists each hook that will not run, and the release in which it did") {
+  const auto idle_hooks = [](const Application& old, std::uint32_t from) {
+    return plan_upgrade(old.as_release(from).manifest(), application<Other, Upgraded>().as_release(from + 1))
+        .idle_hooks;
+  };
+  CHECK(idle_hooks(application<Other, Upgraded>(), 1).empty());
+
+  const Changes earlier = idle_hooks(application<Other, Upgraded>(), 3);
+  REQUIRE(earlier.size() == 2);
+  CHECK(earlier[0].contains(
+      "money has a migrate() hook for From<1>, which will not run: it ran in the upgrade to release 2"));
+  CHECK(earlier[1].contains("upgraded() for From<1>, which will not run: it ran in the upgrade to release 2"));
+
+  const Changes of_new_actor = idle_hooks(application<Other>(), 1);
+  REQUIRE(of_new_actor.size() == 2);
+  CHECK(of_new_actor[0].ends_with("no old value becomes that struct"));
+  CHECK(of_new_actor[1].ends_with("the actor type is new"));
+}
+
+TEST_CASE("the name of an actor type may lack its namespace") {
+  const Manifest manifest = manifest_of<Other, Upgraded>();
+  for (const char* const name : {"Upgraded", "shop.Upgraded"})
+    CHECK(manifest.match_actor_types(name) == std::set{name_id("shop.Upgraded")});
+  CHECK(manifest.match_actor_types("graded").empty());
+}
+
 }  // namespace lockstep::manifest_test

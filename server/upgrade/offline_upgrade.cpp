@@ -101,6 +101,7 @@ class OfflineUpgrader {
     result_.changes = planned.changes;
     result_.warnings = planned.warnings;
     result_.wider_access = planned.wider_access;
+    result_.idle_hooks = planned.idle_hooks;
     needs_trial_ = needs_trial(application_, planned);
     if (!planned.is_compatible())
       return fail(ErrorCode::incompatible,

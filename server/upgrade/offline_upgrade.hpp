@@ -34,6 +34,7 @@ struct OfflineUpgrade {
   std::vector<std::string> changes = {};
   std::vector<std::string> warnings = {};
   std::vector<std::string> wider_access = {};
+  std::vector<std::string> idle_hooks = {};
 };
 
 /// Upgrades `config.data`, with the limits that `config` sets. Can be repeated after any failure.

@@ -107,6 +107,7 @@ ExitCode check_upgrade(const Application* application, const std::string& path, 
                      {"problems", plan.problems},
                      {"warnings", plan.warnings},
                      {"wider_access", plan.wider_access},
+                     {"idle_hooks", plan.idle_hooks},
                      {"migrated_actors", plan.migrated_actors},
                      {"tried_migration", checked->has_tried_migration}});
   } else {
@@ -459,6 +460,7 @@ struct UpgradeCommand {
     fmt::print("{}: release {} to release {}\n", data, record.from.release, record.to.release);
     for (const std::string& change : upgrade.changes) fmt::print("  {}\n", change);
     if (upgrade.changes.empty()) fmt::print("  only the code changed\n");
+    for (const std::string& hook : upgrade.idle_hooks) fmt::print("  {}\n", hook);
     for (const std::string& warning : upgrade.warnings) fmt::print("  warning: {}\n", warning);
     if (application->release() != record.to.release)
       fmt::print(
@@ -474,9 +476,10 @@ struct UpgradeCommand {
 
   [[nodiscard]] nlohmann::json json_of(const OfflineUpgrade& upgrade) const {
     const Activation& record = upgrade.activation;
-    nlohmann::json out{{"outcome", "unchanged"},       {"from", record.from.release},
-                       {"to", record.to.release},      {"changes", upgrade.changes},
-                       {"warnings", upgrade.warnings}, {"wider_access", upgrade.wider_access}};
+    nlohmann::json out{{"outcome", "unchanged"},          {"from", record.from.release},
+                       {"to", record.to.release},         {"changes", upgrade.changes},
+                       {"warnings", upgrade.warnings},    {"wider_access", upgrade.wider_access},
+                       {"idle_hooks", upgrade.idle_hooks}};
     if (upgrade.is_needed)
       out.update({{"outcome", dry_run ? "rehearsed" : "upgraded"},
                   {"batch", record.position.index},

@@ -158,6 +158,10 @@ const Conversion& ConversionPlan::add(const StateType& was, const StateTable& ta
   return result;
 }
 
+bool ConversionPlan::converts_to(const TypeCode& code) const {
+  return std::ranges::any_of(conversions_, [&](const auto& each) { return &each.second.is.code() == &code; });
+}
+
 /// A type can contain itself, so a change spreads to the enclosing types in several passes.
 void ConversionPlan::find_unchanged() {
   for (auto& [types, how] : conversions_) how.is_unchanged = is_unchanged_itself(how);
@@ -175,7 +179,9 @@ const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, cons
                                        const TypeCode* owner) {
   const bool is_struct = is->kind == "struct";
   if (!is_struct && hosts_one_value(was)) return plan(old_.type(was.parts[0]), is, path, owner);
-  const auto [entry, is_new] = conversions_.try_emplace({&was, &is.code(), is_struct ? nullptr : owner});
+  const bool is_shared = is_struct && was.kind == "struct";
+  const auto [entry, is_new] =
+      conversions_.try_emplace({&was, &is.code(), is_struct ? nullptr : owner, is_shared ? "" : path});
   Conversion& result = entry->second;
   if (!is_new) return result;
   result = {.was = &was, .is = is};
@@ -337,7 +343,8 @@ void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, c
   if (is_replaced && skips_hook) return reject_skipped_hook();
   if (is_retired(&code, field.name) && structure.hook != nullptr) {
     if (!is_replaced) return reject("is listed in Retires, but has not changed; remove it from the list");
-    return actions_.push_back({path, "is retired, and the new field of that name starts with its default value"});
+    return actions_.push_back(
+        {path, "is retired, and its struct's migrate() hook runs to set the new field of that name"});
   }
   if (name != field.name) {
     if (std::ranges::count(structure.was->parts, name, &StatePart::name) != 0 ||

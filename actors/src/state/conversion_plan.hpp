@@ -79,6 +79,8 @@ class ConversionPlan {
   [[nodiscard]] bool adds_field() const { return adds_field_; }
   /// Returns the N and the old path of each hook for an earlier upgrade.
   [[nodiscard]] const std::set<std::pair<std::uint32_t, std::string>>& earlier_hooks() const { return earlier_hooks_; }
+  /// Returns true if any old value is converted to the type that has this code.
+  [[nodiscard]] bool converts_to(const TypeCode& code) const;
   /// Makes the conversions omit the calls of their hooks.
   void disable_hooks() { calls_hooks_ = false; }
   [[nodiscard]] bool calls_hooks() const { return calls_hooks_; }
@@ -98,8 +100,9 @@ class ConversionPlan {
   const StateDescriptor& old_;
   std::uint32_t from_;
   std::uint32_t to_;
-  // The conversions planned so far, keyed by old type, new type and the struct whose Retires and Renames lists apply.
-  std::map<std::tuple<const StateType*, const TypeCode*, const TypeCode*>, Conversion> conversions_;
+  // The conversions planned so far, keyed by old type, new type, the struct whose Retires and Renames lists apply, and
+  // path. A conversion between structs has neither of the last two, so its problems are reported once.
+  std::map<std::tuple<const StateType*, const TypeCode*, const TypeCode*, std::string>, Conversion> conversions_;
   std::set<const StateType*> reordered_keys_;
   std::vector<StateChange> problems_;
   std::vector<StateChange> actions_;

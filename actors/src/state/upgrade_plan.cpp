@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <optional>
+#include <set>
 
 #include "actors/src/messages/canonical_schema.hpp"
 #include "actors/src/state/conversion_plan.hpp"
@@ -60,6 +61,14 @@ bool includes_keys(const KeyRule& rule, const KeyRule& other) {
   return has_kind && other.max_bytes <= rule.max_bytes;
 }
 
+std::string describe_migrate(std::uint32_t from, const std::string& path) {
+  return StateChange{path, fmt::format("has a migrate() hook for From<{}>", from)}.text();
+}
+
+std::string describe_upgraded(const ActorType& actor) {
+  return fmt::format("it has upgraded() for From<{}>", actor.upgraded_from);
+}
+
 class UpgradePlanner {
  public:
   UpgradePlanner(const Manifest& old, const Application& application, const ReleaseHistory& history, PlanScope scope)
@@ -86,6 +95,8 @@ class UpgradePlanner {
       reject("the data was written by a newer version of lockstep; build this program with that version");
     for (const auto& [name, state] : old_.states())
       if (has_actors) check_actor(name, state);
+    for (const ActorType& actor : application_.actors())
+      if (has_actors && !plan_.actors.contains(actor.id)) list_hooks_of_new_actor(actor);
     for (const auto& [name, kind] : properties_under(before_, "type ")) {
       if (!name.contains(':') && after_.contains("type " + name)) check_schema_type(name, kind);
     }
@@ -221,9 +232,14 @@ class UpgradePlanner {
     for (const StateChange& problem : conversions.problems()) reject("actor {}: {}", name, problem.text());
     for (const StateChange& action : conversions.actions()) add_action(name, action);
     for (const auto& [from, path] : conversions.earlier_hooks()) {
-      const std::string hook = StateChange{path, fmt::format("has a migrate() hook for From<{}>", from)}.text();
-      if (property(before_, *actor, detail::hook_key(from, path)).empty()) reject_late_hook(*actor, hook, from);
+      const std::string hook = describe_migrate(from, path);
+      if (property(before_, *actor, detail::hook_key(from, path)).empty()) {
+        reject_late_hook(*actor, hook, from);
+      } else {
+        list_idle_hook(*actor, hook, earlier_run(from));
+      }
     }
+    list_hooks_of_new_types(*actor, &conversions);
 
     ActorUpgrade& upgrade = plan_.actors[actor->id];
     upgrade = {.runs_hook = conversions.runs_hook(), .adds_field = conversions.adds_field()};
@@ -250,6 +266,37 @@ class UpgradePlanner {
         name);
   }
 
+  void list_idle_hook(const ActorType& actor, std::string_view hook, std::string_view reason) {
+    plan_.idle_hooks.push_back(fmt::format("actor {}: {}, which will not run: {}", actor.name, hook, reason));
+  }
+
+  /// Says when a hook that the old manifest lists has run. An upgrade after a rollback can skip releases.
+  [[nodiscard]] std::string earlier_run(std::uint32_t from) const {
+    const bool may_have_skipped = from <= history_.rolled_back_release;
+    return fmt::format("it ran in the upgrade to release {}{}, unless the data is newer", from + 1,
+                       may_have_skipped ? " or a later one" : "");
+  }
+
+  /// Lists the hooks of the structs to which `conversions`, which may be null, converts no value.
+  void list_hooks_of_new_types(const ActorType& actor, const detail::ConversionPlan* conversions) {
+    std::set<std::uint32_t> seen;
+    const auto visit = [&](const auto& self, detail::TargetType type, const std::string& path) -> void {
+      if (!seen.insert(type.index).second) return;
+
+      for (const detail::MigrateHook& hook : type.code().hooks)
+        if (conversions == nullptr || !conversions->converts_to(type.code()))
+          list_idle_hook(actor, describe_migrate(hook.from, path), "no old value becomes that struct");
+      for (std::size_t i = 0; i < type->parts.size(); ++i)
+        self(self, type.part(i), detail::path_of_part(path, *type, i));
+    };
+    visit(visit, {&actor.table()}, "");
+  }
+
+  void list_hooks_of_new_actor(const ActorType& actor) {
+    list_hooks_of_new_types(actor, nullptr);
+    if (actor.upgraded_from != 0) list_idle_hook(actor, describe_upgraded(actor), "the actor type is new");
+  }
+
   /// Rejects a hook for an earlier upgrade that the old manifest does not list.
   void reject_late_hook(const ActorType& actor, const std::string& hook, std::uint32_t from) {
     if (from >= plan_.from) return;  // The upgrade skips that release, and choose_hooks() has seen the hook.
@@ -267,7 +314,7 @@ class UpgradePlanner {
 
   void plan_upgraded(const ActorType& actor, ActorUpgrade& upgrade) {
     const std::uint32_t from = actor.upgraded_from;
-    const std::string hook = fmt::format("it has upgraded() for From<{}>", from);
+    const std::string hook = describe_upgraded(actor);
     upgrade.runs_upgraded = from == plan_.hooks_from && from < plan_.to;
     upgrade.keeps_upgraded = from != 0 && number_after(property(before_, actor, "hook upgraded()"), "<") == from;
     if (upgrade.runs_upgraded)
@@ -278,9 +325,9 @@ class UpgradePlanner {
              from + 1);
     } else if (from != 0 && !upgrade.keeps_upgraded) {
       reject_late_hook(actor, hook, from);
+    } else if (from != 0) {
+      list_idle_hook(actor, hook, earlier_run(from) + "; only an actor that still waits for it runs it");
     }
-    if (upgrade.keeps_upgraded && plan_.to >= plan_.from)
-      plan_.changes.push_back(fmt::format("actor {}: upgraded() runs only for any actor that still waits", actor.name));
     warn_of_start(actor);
   }
 
@@ -684,6 +731,7 @@ std::string UpgradePlan::text() const {
   for (const std::string& change : changes) lines += fmt::format("  {}\n", change);
   for (const std::string& problem : problems) lines += fmt::format("  rejected: {}\n", problem);
   if (!is_compatible()) return lines;
+  for (const std::string& hook : idle_hooks) lines += fmt::format("  {}\n", hook);
   for (const std::string& warning : warnings) lines += fmt::format("  warning: {}\n", warning);
   if (!wider_access.empty()) lines += "  access widens, so the upgrade needs --confirm\n";
   for (const std::string& actor : migrated_actors) lines += fmt::format("  every {} actor is migrated\n", actor);

@@ -39,6 +39,7 @@ struct UpgradePlan {
   std::vector<std::string> problems = {};             ///< The reasons to reject the upgrade, each with a remedy.
   std::vector<std::string> warnings = {};             ///< The changes that can break clients, or widen access.
   std::vector<std::string> wider_access = {};         ///< The warnings that an operator must confirm.
+  std::vector<std::string> idle_hooks = {};           ///< The program's hooks that will not run, each with the reason.
   std::vector<std::string> migrated_actors = {};      ///< The actor types whose state is rebuilt. Others are unchanged.
   std::uint32_t hooks_from = 0;                       ///< The hooks for From<hooks_from> run.
   ReleaseHistory history = {};                        ///< The data's history after the upgrade.

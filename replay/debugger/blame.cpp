@@ -321,6 +321,7 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
   LOCKSTEP_TRY(replayer.run_to(summary.from));
   VerifiedQueue<BlameEntry> entries(replayer, options.ignore_mismatch, [&](const BlameEntry& entry) {
     ++summary.entries;
+    summary.last_changed_batch = entry.invocation.id.batch;
     receive(entry);
   });
   try {
@@ -423,7 +424,13 @@ Result<void> find_source_lines(const DataDirectory& directory, const Application
   });
 }
 
+bool BlameSummary::are_changes_confirmed() const {
+  if (verification.verdict == Verification::Verdict::diverged || !verification.left_out.empty()) return false;
+  return verification.compared != 0 && later_changes.empty() && last_changed_batch <= verification.equal_up_to_batch;
+}
+
 void BlameSummary::extend(const BlameSummary& later) {
+  last_changed_batch = std::max(last_changed_batch, later.last_changed_batch);
   entries += later.entries;
   actor_existed = actor_existed || later.actor_existed;
   value = later.value;

@@ -61,7 +61,10 @@ struct BlameSummary {
   std::vector<FieldChange> later_changes = {};
   bool is_partial = false;   ///< True if blame_newest() did not search the start of the range.
   bool is_withheld = false;  ///< True if a hash mismatch has hidden the last changes, and so the last value.
+  std::uint64_t last_changed_batch = 0;  ///< The batch of the last entry, or 0.
 
+  /// Returns true if the node's hashes cover each change, although the end of the range may have no hash yet.
+  [[nodiscard]] bool are_changes_confirmed() const;
   /// Continues this summary with that of a later part of the range.
   void extend(const BlameSummary& later);
 };

@@ -63,6 +63,16 @@ TEST_CASE_FIXTURE(Blamed, "blame ends at the last hash that the replay reproduce
   CHECK(changes(directory, "tally/1.total") == "total: none -> 1; total: 1 -> 2; total: 2 -> 3; ");
   CHECK(summary.verification.verdict == Verification::Verdict::diverged);
   CHECK_FALSE(summary.value);
+  CHECK_FALSE(summary.are_changes_confirmed());
+}
+
+TEST_CASE("blame doubts only the changes after the last recorded hash") {
+  BlameSummary summary;
+  summary.verification = {.verdict = Verification::Verdict::incomplete, .equal_up_to_batch = 5, .compared = 1};
+  summary.last_changed_batch = 5;
+  CHECK(summary.are_changes_confirmed());
+  summary.last_changed_batch = 6;
+  CHECK_FALSE(summary.are_changes_confirmed());
 }
 
 }  // namespace lockstep::blame_test

@@ -163,8 +163,10 @@ ExitCode report_verification(const Verification& verification, const History& hi
   for (const LeftOut& gap : verification.left_out) fmt::print(stderr, "INCOMPLETE: {}\n", gap.text());
   if (verification.verdict == Verification::Verdict::incomplete) {
     if (!verification.left_out.empty()) return ExitCode::incomplete;
-    fmt::print(stderr,
-               "note: these values come from this replay and may differ from the values that the node had: {}\n",
+    const auto confirmed = history.directory().after_batch(verification.equal_up_to_batch);
+    const bool has_confirmed = confirmed && confirmed->seq != 0;
+    const std::string values = has_confirmed ? fmt::format("the values after seq {}", confirmed->seq) : "these values";
+    fmt::print(stderr, "note: {} come from this replay and may differ from the values that the node had: {}\n", values,
                verification.reason);
     return ExitCode::success;
   }

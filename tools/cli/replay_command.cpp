@@ -500,7 +500,11 @@ struct BlameCommand {
     history = LOCKSTEP_TRY(flags.open(data, {from, to}, application));
     if (history->needs_runner()) return run_in_releases();
     const auto summary = json ? print_json_entries() : print_entries();
-    return summary ? report_withheld(summary->verification, *history, ignore_mismatch) : report(summary.error());
+    if (!summary) return report(summary.error());
+    if (!summary->are_changes_confirmed()) return report_withheld(summary->verification, *history, ignore_mismatch);
+
+    note_breaks(*history, summary->verification.breaks);
+    return ExitCode::success;
   }
 };
 

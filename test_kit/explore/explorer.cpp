@@ -505,6 +505,7 @@ class Search {
                                         {"full memory", is_short_of_memory}})
       if (is_used) ++report_.variations[name];
     if (is_short_of_memory || result.is_abandoned) return false;
+    if (options_.saves_passing_run) keep_if_broadest(result);
     for (const Trial& trial : result.trials) environment_.experience.choices.learn(trial);
     for (const Bound& bound : result.bounds) {
       std::vector<Bound>& known = environment_.experience.bounds[bound.field];
@@ -513,6 +514,17 @@ class Search {
       known.push_back(bound);
     }
     return corpus_.add(result, random_);
+  }
+
+  /// Keeps the run in which the most handlers have committed, and of those the longest. A failed call is left out,
+  /// because it is saved as a skip.
+  void keep_if_broadest(const RunResult& result) {
+    const auto is_commit = [](const Tally& tally) { return tally.key.result == Tally::Result::committed; };
+    const std::pair breadth(std::ranges::count_if(result.tallies, is_commit), result.scenario.requests());
+    if (breadth <= breadth_ || has_step(result.scenario, Kind::fail_call)) return;
+
+    breadth_ = breadth;
+    report_.scenario = result.scenario;
   }
 
   RunEnvironment& environment_;
@@ -525,6 +537,7 @@ class Search {
   std::uint64_t next_renewal_ = min_renewal_interval;  // In runs.
   std::uint64_t checks_ = 0;
   std::set<std::uint32_t> checked_branches_;  // By Feature::id.
+  std::pair<std::ptrdiff_t, std::size_t> breadth_;  // That of Report::scenario. See keep_if_broadest().
 };
 
 Result<void> require_requests(const Application& application) {
@@ -563,6 +576,12 @@ Result<Report> explore(const Application& application, const Options& options) {
   }
   JobRunner runner(environment, scratch.path());
   const auto found = LOCKSTEP_TRY(Search(environment, runner, options, report).run());
+  if (!found && !report.scenario.steps.empty()) {
+    environment.is_cancelled = {};
+    std::filesystem::remove_all(options.directory);
+    const Job passing{.scenario = report.scenario, .directory = options.directory};
+    LOCKSTEP_TRY(runner.run({passing}, [](const RunResult&) { return true; }));
+  }
   if (!found) return report;
 
   report.failure = found->failure;

@@ -21,9 +21,10 @@ struct Options {
   std::uint64_t seed = 1;
   std::uint64_t max_runs = UINT64_MAX;
   std::uint32_t processes = 1;
-  std::string snapshot = {};   ///< A snapshot file that holds the initial state, or empty.
-  std::string directory = {};  ///< Where a failure is saved. It must not exist.
-  bool varies_limits = true;   ///< Varies `shards` and `max_rounds`.
+  std::string snapshot = {};       ///< A snapshot file that holds the initial state, or empty.
+  std::string directory = {};      ///< Where a failure is saved. It must not exist.
+  bool saves_passing_run = false;  ///< Without a failure, saves the run that has reached the most in `directory`.
+  bool varies_limits = true;       ///< Varies `shards` and `max_rounds`.
   bool fails_calls = true;
   bool fills_memory = true;
   bool reports_lost_messages = true;  ///< A trap in the handler of a send() or of a timer that fires once is a failure.
@@ -44,8 +45,8 @@ struct Report {
 
   std::optional<Failure> failure = {};
   std::size_t original_requests = 0;  ///< Before shrinking.
-  Scenario scenario = {};
-  bool is_reproduced = true;  ///< The saved run failed in the same way.
+  Scenario scenario = {};             ///< The run that was saved.
+  bool is_reproduced = true;          ///< The saved run failed in the same way.
 };
 
 [[nodiscard]] Result<Report> explore(const Application& application, const Options& options);

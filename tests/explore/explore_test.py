@@ -195,9 +195,20 @@ def test_a_search_keeps_files_that_it_did_not_save():
     notes = Path("explore/1/notes.txt")
     notes.write_text("mine")
     search = faulty, "dev", "explore", "--seed", "1", "--runs", "300"
-    fails(2, ["explore/1 exists and is not a failure"], *search)
+    fails(2, ["explore/1 exists and is not a run"], *search)
     fails(7, [f"cannot write to the directory {notes}"], *search, "--out", str(notes))
     assert os.listdir("explore/1") == ["notes.txt"] and notes.read_text() == "mine"
+
+
+def test_out_saves_a_passing_run():
+    os.environ.pop("BUG", None)
+    search = broker, "dev", "explore", "--seed", "1", "--runs", "20"
+    run(*search)
+    assert not os.path.exists("explore")
+    for _ in range(2):  # The second search replaces the run of the first.
+        assert run_json(*search, "--out", "runs")["data"] == "runs/1"
+    run(broker, "verify", "--checked", "--data", "runs/1")
+    assert "Trader/" in run(broker, "journal", "dump", "runs/1", "--actor", "Trader")
 
 
 def test_a_signal_ends_the_search_with_a_report():

@@ -22,6 +22,7 @@ namespace {
 using explore::Tally;
 
 constexpr const char* explored_test_file = "test.cpp";
+constexpr const char* explored_steps_file = "steps.txt";
 
 /// What the runs of `explore` did with one handler.
 struct ExploredHandler {
@@ -98,7 +99,8 @@ class ExploreCommand {
                      ? std::string()
                      : "use limits, failed-calls, full-memory or lost-messages";
         });
-    command.text("--out", &out_, "Directory in which a failure is saved").show_default();
+    command.text("--out", &out_,
+                 "Directory in which a failure is saved (default: explore); if given, also a run that passes");
     command.flag("--strict", &is_strict_, "Exit with 5 if a handler or a declared reply was not reached");
     command.json_flag(&json_);
     command.set_footer(
@@ -109,6 +111,8 @@ class ExploreCommand {
 
   Result<ExitCode> run() {
     options_.seed = seed_.value_or(generate_hash_secret()[0] % 100'000);
+    options_.saves_passing_run = !out_.empty();
+    if (out_.empty()) out_ = "explore";
     options_.directory = fmt::format("{}/{}", out_, options_.seed);
     options_.varies_limits = std::ranges::count(skipped_, "limits") == 0;
     options_.fails_calls = std::ranges::count(skipped_, "failed-calls") == 0;
@@ -120,6 +124,7 @@ class ExploreCommand {
       std::filesystem::remove(out_, ignored);  // Only if empty.
     const explore::Report report = LOCKSTEP_TRY(searched);
     if (report.failure) LOCKSTEP_TRY(save_test(report));
+    if (has_passing_run(report)) LOCKSTEP_TRY(save_steps(report));
     const std::vector<ExploredHandler> handlers = explored_handlers(application_, report);
     const std::vector<std::string> gaps = gaps_of(report, handlers);
     const std::string incomplete_reason = why_incomplete(report, gaps);
@@ -134,17 +139,17 @@ class ExploreCommand {
   }
 
  private:
-  /// An earlier failure with the same seed may be replaced. Anything else at that path is not ours to delete.
+  /// An earlier run with the same seed may be replaced. Anything else at that path is not ours to delete.
   Result<void> prepare_directory() const {
     std::error_code error;
     std::filesystem::create_directories(out_, error);
     if (error || ::access(out_.c_str(), W_OK) != 0)
       return fail(ErrorCode::io, fmt::format("cannot write to the directory {}; choose another with --out", out_));
-    if (!std::filesystem::exists(options_.directory) || std::filesystem::exists(test_path())) return {};
-    return fail(ErrorCode::usage,
-                fmt::format("{} exists and is not a failure that `explore` saved; remove it, or choose "
-                            "another directory with --out",
-                            options_.directory));
+    const bool is_saved_run = std::filesystem::exists(test_path()) || std::filesystem::exists(steps_path());
+    if (is_saved_run || !std::filesystem::exists(options_.directory)) return {};
+    return fail(ErrorCode::usage, fmt::format("{} exists and is not a run that `explore` saved; remove it, or choose "
+                                              "another directory with --out",
+                                              options_.directory));
   }
 
   Result<explore::Report> search() {
@@ -178,6 +183,17 @@ class ExploreCommand {
   }
 
   [[nodiscard]] std::string test_path() const { return options_.directory + "/" + explored_test_file; }
+  [[nodiscard]] std::string steps_path() const { return options_.directory + "/" + explored_steps_file; }
+  [[nodiscard]] static bool has_passing_run(const explore::Report& report) {
+    return !report.failure && !report.scenario.steps.empty();
+  }
+
+  Result<void> save_steps(const explore::Report& report) const {
+    std::ofstream file(steps_path());
+    file << join(describe(report.scenario, application_), "\n") << '\n' << std::flush;
+    if (!file) return system_failure("write", steps_path(), errno);
+    return {};
+  }
 
   Result<void> save_test(const explore::Report& report) const {
     std::ofstream file(test_path());
@@ -272,6 +288,8 @@ class ExploreCommand {
         fmt::print("note: {} succeeded only {}\n", handler.name, pluralize(handler.successes, "time"));
     for (const std::string& gap : gaps) fmt::print("NOT REACHED: {}\n", gap);
     if (!gaps.empty()) fmt::print("to reach more, search for longer, or add a generator (lockstep/generator.hpp)\n");
+    if (has_passing_run(report))
+      fmt::print("saved a run of {} in {}\n", pluralize(report.scenario.requests(), "request"), options_.directory);
     fmt::print("{}no failure in {} with {} in {:.1f} s (seed {}){}\n",
                incomplete_reason.empty() ? "" : fmt::format("INCOMPLETE: {}; ", incomplete_reason),
                pluralize(report.runs, "run"), pluralize(report.requests, "request"), elapsed_s_, options_.seed,
@@ -308,6 +326,7 @@ class ExploreCommand {
                                  {"successes", handler.successes},
                                  {"results", std::map(handler.results.begin(), handler.results.end())}});
     if (!report.failure && !incomplete_reason.empty()) out["reason"] = incomplete_reason;
+    if (has_passing_run(report)) out["data"] = options_.directory;
     if (const auto& failure = report.failure)
       out["failure"] = {{"kind", failure->kind},
                         {"title", failure->title},
@@ -329,7 +348,7 @@ class ExploreCommand {
   std::optional<std::uint64_t> seed_;
   std::uint64_t seconds_ = 0;
   std::vector<std::string> skipped_;
-  std::string out_ = "explore";
+  std::string out_;
   bool is_strict_ = false;
   bool json_ = false;
   double elapsed_s_ = 0;

@@ -4,7 +4,7 @@
 using namespace project_name;
 
 int main(int argc, char** argv) {
-  // Generates the requests that the `bench` command sends. The replay test checks only the handlers that they reach.
+  // Generates the requests that the `bench` command sends.
   const auto load = [](std::uint64_t index, lockstep::LoadCommand& command) {
     command.ask<Add>(lockstep::ref<Counter>(index % 10), {.amount = 1});
   };

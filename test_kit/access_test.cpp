@@ -156,7 +156,7 @@ struct Box {
   void on(const Deposit&, Context&) {}
   void on(const Withdraw&, Context&) {}
   void on(const Look&, Query&) const
-    requires(D::look_is_query)
+    requires(Accepts::template contains<Look> && D::look_is_query)
   {}
   void on(const Look&, Context&)
     requires(!D::look_is_query)

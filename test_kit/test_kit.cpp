@@ -74,6 +74,24 @@ bool is_forbidden(const ReplyFrame& frame) {
   return frame.outcome == Outcome::rejected && frame.detail == std::to_underlying(wire::WireError::forbidden);
 }
 
+TestResult::Kind result_kind(const ReplyFrame& frame) {
+  using enum TestResult::Kind;
+  switch (frame.outcome) {
+    case Outcome::reply:
+      return frame.is_refusal() ? refusal : reply;
+    case Outcome::no_reply:
+      return no_reply;
+    case Outcome::trapped:
+      return trap;
+    case Outcome::incomplete:
+      return incomplete;
+    case Outcome::stuck:
+      return stuck;
+    default:
+      return is_forbidden(frame) ? forbidden : none;
+  }
+}
+
 std::string describe(const ReplyFrame& frame) {
   switch (frame.outcome) {
     case Outcome::reply:
@@ -394,6 +412,20 @@ const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char*
                frame.is_refusal() == is_refusal;
       });
   return is_expected ? core_->taken->payload() : nullptr;
+}
+
+TestResult TestKitCore::next() {
+  using Kind = TestResult::Kind;
+  const auto is_result = [](const ReplyFrame& frame) { return result_kind(frame) != Kind::none; };
+  if (!core_->take("a result", is_result)) return {};
+
+  const ReplyFrame& frame = core_->taken->frame();
+  const Kind kind = result_kind(frame);
+  if (kind == Kind::no_reply || kind == Kind::forbidden) return {.kind = kind};
+  if (frame.outcome != Outcome::reply) return {.kind = kind, .trap = static_cast<TrapKind>(frame.detail)};
+
+  const std::byte* const payload = core_->taken->payload();
+  return {.kind = kind, .message_type = frame.message_type, .message = {payload, payload + frame.length}};
 }
 
 bool TestKitCore::expect_trap(TrapKind kind) {

@@ -331,4 +331,65 @@ TEST_CASE("replay detects a nondeterministic actor") {
   }
 }
 
+/// Starts with entries in its containers, and stores the text of each request in them.
+struct Catalog {
+  static constexpr auto name = "catalog";
+  using Accepts = lockstep::Accepts<Do>;
+  struct Item {
+    String name;
+    FixedString<8> code;
+  };
+
+  Map<std::uint32_t, String> reasons{{500, "a text that needs a block"}, {404, "b"}};
+  HashMap<String, int> counts{{"pen", 1}};
+  Set<FixedString<8>> codes{"pen"};
+  Vector<int> sizes{1, 2};
+  Ring<String> log{"first"};
+  Table<&Item::name, Index<"code", &Item::code>> items{{.name = "pen", .code = "pen"}};
+  String title;
+
+  void on(const Do& m, Context& cx) {
+    if (m.op() == 1) return cx.refuse<Count>(++counts[m.text()]);
+    if (m.op() == 2) throw std::runtime_error("injected failure");
+
+    title = m.text();
+    codes.insert(m.text());
+    items.insert({.name = m.text(), .code = m.text()});
+    const bool is_stored =
+        title == m.text() && items.contains(m.text()) && items.by<"code">().get_if(m.text()) != nullptr;
+    if (is_stored && m.op() == 0) cx.reply<Count>(++counts[m.text()]);
+  }
+};
+
+TEST_CASE("containers take default values in braces, and a message's string as a value or a key") {
+  TestKit<Catalog> kit;
+  kit.send<Do>(ref<Catalog>(1), {.text = "pen"});
+  kit.expect<Count>([](const Count& count) { CHECK(count.value() == 2); });
+  kit.send<Do>(ref<Catalog>(1), {});  // An absent string is an empty text.
+  kit.expect<Count>([](const Count& count) { CHECK(count.value() == 1); });
+
+  kit.read(ref<Catalog>(1), [](const Catalog& catalog) {
+    CHECK(catalog.reasons.at(500).view() == "a text that needs a block");
+    CHECK((catalog.codes.size() == 2 && catalog.sizes.size() == 2 && catalog.log.size() == 1));
+    CHECK(catalog.items.at("pen").code.view() == "pen");
+  });
+}
+
+TEST_CASE("next() returns a result of any kind") {
+  using Kind = TestResult::Kind;
+  TestKit<Catalog> kit;
+  for (const std::uint32_t op : {0U, 1U, 2U, 3U}) kit.send<Do>(ref<Catalog>(1), {.op = op, .text = "pen"});
+  kit.act_as(first_user);
+  kit.send<Do>(ref<Catalog>(1), {});
+
+  const TestResult reply = kit.next();
+  const TestResult refusal = kit.next();
+  CHECK((reply.kind == Kind::reply && reply.as<Count>()->value() == 2 && reply.as<Done>() == nullptr));
+  CHECK((refusal.is_refusal() && refusal.as<Count>()->value() == 3));
+  CHECK(kit.next().trap == TrapKind::exception);
+  CHECK(kit.next().kind == Kind::no_reply);
+  CHECK(kit.next().kind == Kind::forbidden);
+  CHECK_THROWS_AS(static_cast<void>(kit.next()), TestFailure);
+}
+
 }  // namespace lockstep::test_kit_test

@@ -63,7 +63,7 @@ CASES = {
         ),
     ),
     "two_kinds_of_access": (
-        "a message is listed twice",
+        "the message .*Deposit is listed twice",
         actor(f"{NAME} {HANDLER} using Accepts = lockstep::Accepts<«Deposit, |»ForUsers<Deposit>>;"),
     ),
     "sum_of_doubles": (
@@ -80,10 +80,10 @@ CASES = {
     ),
     "private_stream_hook": ("would never be called", actor(f"{FEED} {EVENT_HOOK} «private:|» {STREAM_HOOK}")),
     "private_event_hook": ("would never be called", actor(f"{FEED} {STREAM_HOOK} «private:|» {EVENT_HOOK}")),
-    "private_start": ("start.. would never be called", actor(f"{FEED} «private:|» void start(Context&) {{}}")),
+    "private_start": ("Bank::start.. would never be called", actor(f"{FEED} «private:|» void start(Context&) {{}}")),
     "private_keys": ("Keys would be ignored", actor(f"{FEED} «private:|» using Keys = lockstep::Keys<0, 1>;")),
     "exemption_without_reason": (
-        "an exemption has no reason",
+        "an exemption of Bank has no reason",
         actor(FEED + 'static constexpr Exemption exemptions[] = {allow_library("z", "«|it is pinned»")};'),
     ),
     "private_invariants": (
@@ -98,7 +98,7 @@ CASES = {
     ),
     "bit_field": ("contains a bit-field .* use whole integers", state("std::uint8_t flags«: 3|» = 0;")),
     "unknown_index": (
-        "needs a Table that declares exactly one index with that name",
+        "needs a Table of Seat that declares exactly one index with the name prize",
         """struct Seat { int number; int price; };
                          auto cheapest(const Table<&Seat::number, Index<"price", &Seat::price>>& seats) { return seats.by<«"prize"|"price"»>(); }""",
     ),
@@ -117,7 +117,7 @@ CASES = {
     "long_fixed_string": ("use lockstep::String for a longer text", state("FixedString<«256|255»> note;")),
     "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),
     "plain_char": ("plain char .* use std::int8_t or std::uint8_t", state("«char currency[8] = {};|»")),
-    "pointer": (POINTER, state("«const std::uint64_t* best = nullptr;|»")),
+    "pointer": (f"the field Bank::best {POINTER}", state("«const std::uint64_t* best = nullptr;|»")),
     # Even a local container allocates in the actor's replicated memory.
     "pointer_on_stack": (POINTER, "void handler() { Vector<«const std::uint64_t*|std::uint64_t»> places; }"),
     "reference": (
@@ -148,16 +148,69 @@ CASES = {
         state("".join(f"std::uint64_t field_{i};" for i in range(31)) + "«std::uint64_t last;|»"),
     ),
     "missing_handler": (
-        r"Receives has no handler; add `void on\(const Message&",
+        r"Bank lists .*Withdraw, but has no handler for it; add a public `void on\(const .*Withdraw&",
         actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, Withdraw>; {HANDLER}
                                   «|void on(const Withdraw&, Context&) {{}}»"""),
     ),
+    "query_without_const": (
+        "the query handler of Bank for .*GetBalance lacks `const`",
+        actor(f"""{NAME} using Accepts = lockstep::Accepts<GetBalance>;
+                  void on(const GetBalance&, Query&) «|const» {{}}"""),
+    ),
+    "handler_with_result": (
+        "the handler of Bank for .*Deposit returns a value",
+        actor(f"{NAME} {ACCEPTS} «int|void» on(const Deposit&, Context&) {{ throw 1; }}"),
+    ),
+    "unlisted_handler": (
+        "Bank has a handler for .*Withdraw, but does not list it; add it to Accepts",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «void on(const Withdraw&, auto&) {{}}|»"),
+    ),
+    "unlisted_queries": (
+        "Bank has a handler for .*(Look|Count), but does not list it",
+        actor(f"""{NAME} {ACCEPTS} auto on(const auto& m, Context&) {{ static_cast<void>(m.amount()); }}
+                  «void on(const Look&, Query&) const {{}} void on(Count, Query&) const {{}}|»"""),
+    ),
+    "unlisted_answer": (
+        "Bank has answered.. or failed.. for .*Withdraw, which it cannot call",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «void answered(const Withdraw&, const Balance&, Context&) {{}}|»"),
+    ),
+    "unlisted_failure": (
+        "Bank has answered.. or failed.. for .*Withdraw, which it cannot call",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «void failed(const Withdraw&, TrapKind, Context&) {{}}|»"),
+    ),
+    "missing_argument": (
+        "Balance gets no argument for the field `amount:int64`",
+        "void reply(Context& cx) { cx.reply<Balance>(1U«|, 2»); }",
+    ),
+    "extra_argument": (
+        "Balance gets more arguments than it has fields; .* account:uint64, amount:int64",
+        "void reply(Query& q) { q.reply<Balance>(1U, 2«, 3|»); }",
+    ),
+    "narrowing_argument": (
+        "the field `rate_ppm:uint32` of .*Accrue cannot take an argument of type .*long",
+        "void reply(Context& cx, «long|int» rate) { cx.reply<Accrue>(rate); }",
+    ),
+    "misspelt_field": (
+        "compare the spelling, order and type of each named field",
+        "void reply(Context& cx) { cx.reply<Balance>({.«amuont|amount» = 1}); }",
+    ),
+    "misspelt_field_of_table": ("compare the spelling", "auto leg() { return table<Leg>({.«amuont|amount» = 1}); }"),
+    "std_string_in_row": (
+        "the field Row::title in Bank contains a std container",
+        "struct Row { int id; «std::string|String» title; };"
+        + actor(f"{NAME} {ACCEPTS} Table<&Row::id> rows; void on(const Deposit&, Context&) {{ rows.insert({{}}); }}"),
+    ),
+    "copied_row": (
+        r"cannot be copied implicitly; .* clone\(\)|field 'title' has a deleted copy",
+        "struct Row { int id; String title; }; int id(const Row& a) { const Row«|&» b = a; return b.id; }",
+    ),
+    "copied_map": (r"clone\(\)|implicitly-deleted", "auto copy(const Map<int, int>& map) { return map«|.clone()»; }"),
     "query_and_handler": (
-        "both a handler and a query handler; .* use a separate message type for the query",
+        "Bank has both a handler and a query handler for .*Deposit; .* use a separate message type for the query",
         actor(f"{NAME} {ACCEPTS} void on(const Deposit&, Query&) const {{}} «{HANDLER}|»"),
     ),
     "wrong_argument": (
-        "arguments do not match .* pass one value per field, in schema order",
+        "the field `amount:int64` of .*Balance cannot take an argument of type .*char",
         actor(f"""{NAME} {ACCEPTS}
                            void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(m.account(), «"all"|m.amount()»); }}"""),
     ),
@@ -176,11 +229,11 @@ CASES = {
         'auto step() { return table<Do>({.text = «std::string("a")|"a"»}); }',
     ),
     "reply_to_unlisted": (
-        "first argument of a ReplyTo is not listed in Accepts",
+        "Bank has a ReplyTo for .*Balance, which is not listed in Accepts",
         actor(f"{NAME} {ACCEPTS} {HANDLER} using Replies = lockstep::Replies<ReplyTo<«Balance|Deposit», void>>;"),
     ),
     "not_received": (
-        "target actor does not list this message in Receives; add it there",
+        "the target Bank does not list .*Withdraw in Receives; add it there",
         actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
                          void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}"""),
     ),
@@ -199,34 +252,34 @@ CASES = {
         + "auto all(GlobalQuery& q) { return q.list<Bank>(); }",
     ),
     "not_a_message": (
-        "message list is not a message; list tables or structs that lockstep-flatc generated",
+        "Plain is in a message list, but is not a message; list tables or structs that lockstep-flatc generated",
         "struct Plain {}; Receives<Deposit«, Plain|»> list;",
     ),
     "duplicate_message": (
-        "listed twice, or the names .* list each once, or rename",
+        "Deposit is listed twice; list it once",
         actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}"),
     ),
     "duplicate_actor": (
-        "two actor types have the same name, first name or name hash; rename one of them",
+        "(Bank|Vault) has the same name, first name or name hash as another actor type; rename one of them",
         f"""struct Bank {{ {NAME} {ACCEPTS} {HANDLER} }};
                             struct Vault {{ static constexpr auto name = «"bank"|"vault"»; {ACCEPTS} {HANDLER} }};
                             const Application& app = application<Bank, Vault>();""",
     ),
     "in_both_lists": (
-        "listed in both Accepts and Receives; keep it in Accepts if",
+        "Bank lists .*Deposit in both Accepts and Receives; keep it in Accepts if",
         actor(f"{NAME} {ACCEPTS} {HANDLER} «using Receives = lockstep::Receives<Deposit>;|»"),
     ),
     "not_accepted": (
-        "does not list this message in Accepts, so clients cannot send it",
+        "Bank does not list .*Deposit in Accepts, so clients cannot send it",
         f"""struct Bank {{ {NAME} «using Receives = lockstep::Receives<Deposit>;|{ACCEPTS}» {HANDLER} }};
                          void deposit(TestKit<Bank>& kit) {{ kit.send<Deposit>(ref<Bank>(1), 1U, 1); }}""",
     ),
     "creates_unlisted": (
-        "Creates must list one or more messages from Accepts or Receives",
+        "Bank lists .*Withdraw in Creates; list only messages from Accepts or Receives",
         actor(f"{NAME} {ACCEPTS} {HANDLER} «using Creates = lockstep::Creates<Withdraw>;|»"),
     ),
     "call_without_failed": (
-        "a Call needs a handler for each outcome; .* `void failed",
+        "Bank has no handler for the failure of its Call of .*Deposit; .* `void failed",
         actor(f"""{NAME} {ACCEPTS} {HANDLER} using Calls = lockstep::Calls<Call<Deposit, Balance>>;
                                       void answered(const Deposit&, const Balance&, Context&) {{}}
                                       «|void failed(const Deposit&, TrapKind, Context&) {{}}»"""),
@@ -279,7 +332,7 @@ CASES = {
              return 0; }""",
     ),
     "invoked_query": (
-        "invoke.. cannot run a query",
+        "invoke.. cannot run the query .*GetBalance of Bank",
         actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, GetBalance>; void on(const GetBalance&, Query&) const {{}}
                           void on(const Deposit&, Transaction& tx) {{ tx.invoke<«GetBalance|Deposit»>(ref<Bank>(1), {{}}); }}"""),
     ),
@@ -290,7 +343,7 @@ CASES = {
         ),
     ),
     "unknown_actor_index": (
-        "Indexes have no index with this name",
+        "the Indexes of Bank have no index with the name bets",
         actor(f"""{NAME} {ACCEPTS} int best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;
                                 void on(const Deposit&, GlobalQuery& q) const {{ std::ignore = q.by<Bank, «"bets"|"best"»>(); }}"""),
     ),
@@ -327,10 +380,13 @@ CASES = {
         hosted("engine;", "engine; Array<Hosted<Engine>, 2> all;"),
     ),
     "no_name": (
-        "actor type has no name; add `static constexpr auto name",
+        "actor type Bank has no name; add `static constexpr auto name",
         f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;",
     ),
 }
+
+# The first error of these cases is the compiler's own.
+REPORTED_BY_THE_COMPILER = {"unknown_field", "swapped_fields", "copied_row", "copied_map"}
 
 
 @pytest.fixture(scope="module")
@@ -365,10 +421,19 @@ def test_right_versions_compile(compile_source):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_wrong_version_names_the_remedy(compile_source, name):
+def test_first_error_names_the_remedy(compile_source, name):
     message, source = CASES[name]
     done = compile_source(version(source, True))
-    assert done.returncode != 0 and re.search(message, done.stderr), done.stderr
+    assert done.returncode != 0
+    if name in REPORTED_BY_THE_COMPILER:
+        assert re.search(message, done.stderr), done.stderr
+    else:
+        first_error = re.search("error: .*", done.stderr)[0]
+        assert "lockstep: " in first_error and re.search(message, first_error), done.stderr
+
+
+def test_misspelt_field_lists_the_fields(compile_source):
+    assert "account:uint64, amount:int64" in compile_source(version(CASES["misspelt_field"][1], True)).stderr
 
 
 # The fields of a struct, and a part of the one message that each must cause.

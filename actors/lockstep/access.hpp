@@ -16,6 +16,7 @@
 #include <string_view>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/compile_error.hpp"
 
 namespace lockstep {
 
@@ -62,10 +63,11 @@ struct PublicStream {
 /// Fails to compile if `access` is for an owner that no actor of type A can have.
 template <class A, Access access>
 consteval Access checked_access() {
-  static_assert(
-      access != Access::owner || key_rule<A>().last >= first_user,
-      "lockstep: an actor's owner is the user whose principal is the actor's key, but the type's Keys exclude "
-      "all such keys; remove Keys, or admit all users and check the principal in the handler");
+  if constexpr (access == Access::owner && key_rule<A>().last < first_user)
+    compile_error<
+        "the owner of a {0} is the user whose principal is its key, but its Keys exclude all such keys; remove Keys, "
+        "or admit all users and check the principal in the handler",
+        A>();
   return access;
 }
 

@@ -20,6 +20,8 @@
 #include <string>
 #include <string_view>
 
+#include "lockstep/detail/compile_error.hpp"
+
 namespace lockstep {
 
 /// Returns the stable id of an actor or message type: the FNV-1a hash of its name. Colliding names cause a compile
@@ -225,12 +227,14 @@ struct Ref {
   [[nodiscard]] constexpr Address address() const {
     constexpr KeyRule rule = detail::key_rule<Actor>();
     if constexpr (std::same_as<Key, StringKey>) {
-      static_assert(!rule.is_integer(),
-                    "lockstep: the actor type has integer keys; pass a number to ref(), or add `using Keys = "
-                    "lockstep::StringKeys<>;` to the type");
+      if constexpr (rule.is_integer())
+        detail::compile_error<
+            "{0} has integer keys; pass a number to ref(), or add `using Keys = lockstep::StringKeys<>;` to the type",
+            Actor>();
       return rule.parse(detail::actor_id<Actor>, key).value_or(Address{detail::actor_id<Actor>});
     } else {
-      static_assert(rule.is_integer(), "lockstep: the actor type has string or UUID keys; pass a string to ref()");
+      if constexpr (!rule.is_integer())
+        detail::compile_error<"{0} has string or UUID keys; pass a string to ref()", Actor>();
       return {detail::actor_id<Actor>, 0, key};
     }
   }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "lockstep/detail/actor_type.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/message_types.hpp"
 #include "lockstep/manifest.hpp"
 
@@ -123,10 +124,14 @@ class Application {
 
 namespace detail {
 
-template <std::size_t count>
-consteval bool are_distinct(std::array<std::uint32_t, count> ids) {
-  std::ranges::sort(ids);
-  return std::ranges::adjacent_find(ids) == ids.end();
+/// Fails to compile unless A differs from the other types in `All` by its id and by its name.
+template <class A, class... All>
+consteval bool check_actor_name() {
+  if constexpr ((HasName<All> && ...)) {
+    if constexpr (((actor_id<A> == actor_id<All> || name_id(A::name) == name_id(All::name)) + ...) != 1)
+      compile_error<"{0} has the same name, first name or name hash as another actor type; rename one of them", A>();
+  }
+  return true;
 }
 
 template <class A>
@@ -146,9 +151,7 @@ void add_listed_schemas(std::span<const ActorType> actors, std::vector<std::span
 template <class... As>
 [[nodiscard]] const Application& application() {
   static_assert(sizeof...(As) != 0, "lockstep: an application needs at least one actor type");
-  using Ids = std::array<std::uint32_t, sizeof...(As)>;
-  static_assert(detail::are_distinct(Ids{detail::actor_id<As>...}) && detail::are_distinct(Ids{name_id(As::name)...}),
-                "lockstep: two actor types have the same name, first name or name hash; rename one of them");
+  static_assert((detail::check_actor_name<As, As...>() && ...));
   static constexpr ActorType actors[] = {actor_type<As>...};
   static const Application result = [] {
     std::vector<std::span<const std::byte>> schemas;

@@ -19,6 +19,7 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "lockstep/detail/log_sink.hpp"
@@ -61,9 +62,10 @@ consteval bool check_received() {
   static_assert(detail::actor_id<Actor> != link_type,
                 "lockstep: a GroupLink takes no messages directly; call `ref<Actor>(key).in(group)` instead");
   constexpr bool received = Lists<Actor, M>;
-  static_assert(received,
-                "lockstep: the target actor does not list this message in Receives; add it there with a handler, or "
-                "send a message that it receives");
+  if constexpr (!received)
+    compile_error<
+        "the target {0} does not list {1} in Receives; add it there with a handler, or send a message that it receives",
+        Actor, M>();
   return received;
 }
 
@@ -187,7 +189,7 @@ class Context {
   /// Causes a compile error. Only call() can reach another group.
   template <Message M, class To, class Key, class... Args>
   void send(const RemoteRef<To, Key>&, const Args&...) {
-    static_assert(!Message<M>, "lockstep: send() cannot reach another group; use call()");
+    detail::compile_error<"send() cannot take {1} to a {0} in another group; use call()", To, M>();
   }
 
   /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
@@ -209,8 +211,9 @@ class Context {
   template <Message E, bool is_held, std::uint32_t capacity_bytes, class... Events, class... Args>
   [[gnu::always_inline]] StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream,
                                                 const Args&... fields) {
-    static_assert(detail::is_one_of<E, Events...>,
-                  "lockstep: the stream does not list this event type; add it to the stream's template arguments");
+    if constexpr (!detail::is_one_of<E, Events...>)
+      detail::compile_error<"the stream does not list the event {0}; add it to the stream's template arguments", E>();
+
     const auto place = [&](std::size_t bytes) __attribute__((always_inline)) {
       return stream.log_.append({static_cast<std::uint32_t>(bytes), message_id<E>, header_->last_now_ns},
                                 stream.retention);
@@ -355,6 +358,17 @@ class Context {
   TimerId at_session_end(const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return at_session_end<M>(fields...); });
   }
+
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(reply);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(refuse);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(answer);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(send);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(call);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(publish);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(at);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(after);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(every);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(at_session_end);
 
  private:
   friend class ActorHost;

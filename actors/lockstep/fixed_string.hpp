@@ -19,6 +19,7 @@
 #include <string_view>
 
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/text_argument.hpp"
 
 namespace lockstep {
 
@@ -32,6 +33,8 @@ class FixedString {
  public:
   FixedString() = default;
   FixedString(const char* text) { append(text); }
+  /// Takes a string field of a message, as do the functions below. An absent field is an empty text.
+  FixedString(const detail::MessageString auto* field) { append(field); }
   /// Takes a std::string_view, a std::string, a String or any other FixedString.
   template <std::convertible_to<std::string_view> Text>
     requires requires(const Text& text) { text.size(); }
@@ -49,7 +52,7 @@ class FixedString {
   }
 
   [[nodiscard]] static constexpr std::size_t capacity() { return Capacity; }
-  [[nodiscard]] static constexpr bool fits(std::string_view text) { return text.size() <= Capacity; }
+  [[nodiscard]] static constexpr bool fits(detail::TextArgument text) { return text.size() <= Capacity; }
 
   [[nodiscard]] std::string_view view() const { return {detail::invalidatable(chars_, size_), size_}; }
   operator std::string_view() const { return view(); }
@@ -57,14 +60,14 @@ class FixedString {
   [[nodiscard]] bool empty() const { return size_ == 0; }
 
   /// Traps with TrapKind::misuse if the result would exceed `Capacity` bytes.
-  void append(std::string_view text) {
+  void append(detail::TextArgument text) {
     if (text.size() > Capacity - size_) [[unlikely]]
       detail::trap(TrapKind::misuse, "the text is longer than its FixedString; check it with fits()", Capacity);
     text.copy(chars_ + size_, text.size());
     size_ = static_cast<std::uint8_t>(size_ + text.size());
     detail::invalidate(chars_, 1);
   }
-  FixedString& operator+=(std::string_view text) {
+  FixedString& operator+=(detail::TextArgument text) {
     append(text);
     return *this;
   }
@@ -82,6 +85,9 @@ class FixedString {
     return view() <=> other.view();
   }
   [[nodiscard]] bool operator==(std::string_view other) const { return view() == other; }
+  [[nodiscard]] bool operator==(const detail::MessageString auto* field) const {
+    return view() == std::string_view(detail::TextArgument(field));
+  }
   [[nodiscard]] std::strong_ordering operator<=>(std::string_view other) const { return view() <=> other; }
 
  private:

@@ -54,6 +54,7 @@ class Generator {
   void send(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(send);
 
  protected:
   ~Generator() = default;

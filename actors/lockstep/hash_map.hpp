@@ -21,8 +21,11 @@ namespace lockstep {
 /// move, and the iteration order is the same on every replica.
 template <class K, class V>
 class HashMap : public detail::BasicMap<HashMap<K, V>, K, V, detail::HashTable<K, V>> {
+  using Base = detail::BasicMap<HashMap, K, V, detail::HashTable<K, V>>;
+
  public:
   HashMap() = default;
+  using Base::Base;
 
   /// Does nothing, because the table never rehashes. Exists for code written for std::unordered_map.
   void reserve(std::size_t) {}

@@ -311,6 +311,7 @@ class Hosted {
     const auto encode = [&](const auto&... fields) { return cx.stage_.encode<M>(fields...); };
     return apply_stored<M>(cx, detail::with_arguments<M>(named, encode));
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(apply);
 
   /// Saves the object once the handler or its transaction has committed. Does nothing if there are then no changes.
   void save(Context& cx) {

@@ -52,6 +52,7 @@ class LoadCommand {
   void ask(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { ask<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(ask);
 
   [[nodiscard]] const Address& to() const { return to_; }
   [[nodiscard]] std::string_view actor_name() const { return actor_name_; }

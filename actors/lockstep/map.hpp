@@ -42,6 +42,7 @@ class Map : public detail::BasicMap<Map<K, V, Order>, K, V, detail::MapTree<K, V
   using typename Base::Key;
 
   Map() = default;
+  using Base::Base;
 
   /// lower_bound() returns the first entry that is not before `key`, and upper_bound() the first that is after it.
   [[nodiscard]] iterator lower_bound(Key key) { return {index(), index().lower_bound(key)}; }

@@ -27,6 +27,8 @@
 #include <cstdint>
 #include <string_view>
 
+#include "lockstep/detail/compile_error.hpp"
+
 namespace lockstep {
 
 /// The first parameter of migrate() and upgraded(). They run only for the upgrade from `Release` to `Release + 1`.
@@ -34,18 +36,6 @@ template <std::uint32_t Release>
 struct From {
   static_assert(Release != 0, "lockstep: release numbers start at 1");
 };
-
-namespace detail {
-
-template <std::size_t Size>
-struct NameLiteral {
-  consteval NameLiteral(const char (&literal)[Size]) {
-    for (std::size_t i = 0; i < Size; ++i) text[i] = literal[i];
-  }
-  char text[Size] = {};
-};
-
-}  // namespace detail
 
 /// Lists the names from the previous release that an upgrade may drop. A name is a field of this struct or an
 /// enumerator of such a field. In an actor struct, it can also be a message type that the actor no longer accepts or

@@ -7,6 +7,7 @@
 #include <initializer_list>
 #include <optional>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
@@ -36,7 +37,7 @@ class Optional {
     reset();
     return *this;
   }
-  Optional(const Optional&) = delete;
+  LOCKSTEP_DELETE_COPY(Optional);
   Optional& operator=(const Optional&) = delete;
   ~Optional() {
     static_assert(check_element<T>());

@@ -18,6 +18,7 @@
 /// free-list reference and the object. The most recently freed slot is reused first.
 
 #include "lockstep/cursor.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 
@@ -47,7 +48,7 @@ class alignas(8) Pool {
     swap(taken);
     return *this;
   }
-  Pool(const Pool&) = delete;
+  LOCKSTEP_DELETE_COPY(Pool);
   Pool& operator=(const Pool&) = delete;
   ~Pool() {
     static_assert(check_element<T>());

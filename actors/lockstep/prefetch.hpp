@@ -177,7 +177,7 @@ struct Hint<Prefetch<selectors...>> {
     static_assert(HasProbes<Container>, "lockstep: the last field of a Prefetch must be a Map, a HashMap or a Table");
     if constexpr (HasProbes<Container>) {
       if (container.empty()) return next;
-      using Key = std::remove_cvref_t<typename Container::Key>;
+      using Key = std::remove_cvref_t<KeyArg<typename Container::key_type>>;
       const auto start_one = [&](const auto& element) {
         container.start_probe(*next++, key_of<Key>(message, element, std::make_index_sequence<key_parts>{}));
       };
@@ -239,7 +239,7 @@ Probe* start_probes(Prefetches<Hints...>, const auto& actor, const M& message, P
 template <class Container>
 class KeyGroup {
  public:
-  using Key = std::remove_cvref_t<typename Container::Key>;
+  using Key = std::remove_cvref_t<KeyArg<typename Container::key_type>>;
 
   explicit KeyGroup(const Container& container) : container_(container) {}
 

@@ -13,6 +13,7 @@
 
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/migrate.hpp"
 
@@ -53,6 +54,9 @@ class Query {
   void refuse(const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { refuse<M>(fields...); });
   }
+
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(reply);
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(refuse);
 
  private:
   friend struct detail::ReplyCheck;
@@ -207,12 +211,14 @@ class GlobalQuery : public Query {
   ///     q.by<Offer, "price">().from(low).through(high)
   template <class Actor, detail::NameLiteral name>
   [[nodiscard]] auto by() const {
-    static_assert(detail::HasIndexes<Actor>,
-                  "lockstep: by() needs an index; add `using Indexes = lockstep::Indexes<...>;` to the actor type");
+    if constexpr (!detail::HasIndexes<Actor>)
+      detail::compile_error<"by() needs an index; add `using Indexes = lockstep::Indexes<...>;` to {0}", Actor>();
     using Table = detail::IndexTable<Actor>;
     constexpr auto index =
         static_cast<std::uint32_t>(std::ranges::find(Table::names, std::string_view(name.text)) - Table::names.begin());
-    static_assert(index != Table::names.size(), "lockstep: the actor type's Indexes have no index with this name");
+    if constexpr (index == Table::names.size())
+      detail::compile_error<"the Indexes of {0} have no index with the name {1}; correct the name, or add the index",
+                            Actor, detail::NamedSubject<name>>();
     using Key = std::conditional_t<detail::key_rule<Actor>().is_integer(), std::uint64_t, std::string_view>;
     return IndexRange<Key, typename Table::template Columns<index>>(*source_, detail::actor_id<Actor>, index);
   }
@@ -220,9 +226,9 @@ class GlobalQuery : public Query {
  private:
   template <class Actor>
   [[nodiscard]] const detail::ActorSource& source() const {
-    static_assert(
-        detail::Listable<Actor>,
-        "lockstep: list() needs an index of the actors; add `static constexpr bool listable = true;` to their type");
+    if constexpr (!detail::Listable<Actor>)
+      detail::compile_error<"list() needs an index of the actors; add `static constexpr bool listable = true;` to {0}",
+                            Actor>();
     return *source_;
   }
 

@@ -23,21 +23,43 @@
 
 #include "lockstep/access.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/message.hpp"
 
 namespace lockstep {
 
 namespace detail {
 
+/// Fails to compile unless M is a message whose id occurs once among `All`.
+template <class M, class... All>
+consteval void check_list_entry() {
+  if constexpr (!Message<M>) {
+    compile_error<
+        "{0} is in a message list, but is not a message; list tables or structs that lockstep-flatc generated", M>();
+  } else if constexpr ((std::same_as<M, All> + ...) != 1) {
+    compile_error<"the message {0} is listed twice; list it once", M>();
+  } else if constexpr ((Message<All> && ...)) {
+    if constexpr (((message_id<M> == message_id<All>)+...) != 1)
+      compile_error<"the name of {0} has the same hash as that of another listed message; rename it in its schema",
+                    M>();
+  }
+}
+
 template <class... Ms>
-consteval bool distinct() {
+consteval bool are_distinct_messages() {
   if constexpr ((Message<Ms> && ...)) {
     std::array<std::uint32_t, sizeof...(Ms)> ids{message_id<Ms>...};
     std::ranges::sort(ids);
     return std::ranges::adjacent_find(ids) == ids.end();
   } else {
-    return true;
+    return false;
   }
+}
+
+template <class... Ms>
+consteval bool check_list() {
+  if constexpr (!are_distinct_messages<Ms...>()) (check_list_entry<Ms, Ms...>(), ...);
+  return true;
 }
 
 template <class... Ms>
@@ -46,12 +68,7 @@ struct MessageList {
   template <class M>
   static constexpr bool contains = (std::same_as<M, Ms> || ...);
 
-  static_assert(
-      (Message<Ms> && ...),
-      "lockstep: a type in a message list is not a message; list tables or structs that lockstep-flatc generated");
-  static_assert(distinct<Ms...>(),
-                "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, "
-                "or rename one of them in its schema");
+  static_assert(check_list<Ms...>());
 };
 
 /// Describes one entry of Accepts.
@@ -167,9 +184,11 @@ concept Lists = AcceptsOf<A>::template contains<M> || ReceivesOf<A>::template co
 /// Fails to compile unless clients may send an M to an A.
 template <class A, class M>
 consteval bool check_accepted() {
-  static_assert(AcceptsOf<A>::template contains<M>,
-                "lockstep: the actor does not list this message in Accepts, so clients cannot send it; only actors and "
-                "timers can send the messages in Receives");
+  if constexpr (!AcceptsOf<A>::template contains<M>)
+    compile_error<
+        "{0} does not list {1} in Accepts, so clients cannot send it; only actors and timers can send the messages in "
+        "Receives",
+        A, M>();
   return AcceptsOf<A>::template contains<M>;
 }
 

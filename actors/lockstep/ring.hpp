@@ -11,8 +11,10 @@
 /// Growth invalidates references and iterators. detail/sequence.hpp declares element access.
 
 #include <bit>
+#include <initializer_list>
 
 #include "lockstep/cursor.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/sequence.hpp"
 
 namespace lockstep {
@@ -23,6 +25,9 @@ template <class T>
 class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
  public:
   Ring() = default;
+  Ring(std::initializer_list<T> values) : Ring() {
+    for (const T& value : values) push_back(detail::clone_of(value));
+  }
   Ring(Ring&& other) noexcept { swap(other); }
   Ring& operator=(Ring&& other) noexcept {
     // Move to a temporary first, because `other` may be this container or a part of one of its elements.
@@ -30,7 +35,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     swap(taken);
     return *this;
   }
-  Ring(const Ring&) = delete;
+  LOCKSTEP_DELETE_COPY(Ring);
   Ring& operator=(const Ring&) = delete;
   ~Ring() {
     static_assert(check_element<T>());

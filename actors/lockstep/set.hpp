@@ -7,6 +7,8 @@
 ///     lockstep::Set<lockstep::String> players;
 ///     if (!players.insert("alice").second) ...  // She had joined already.
 
+#include <initializer_list>
+
 #include "lockstep/hash_map.hpp"
 #include "lockstep/map.hpp"
 
@@ -90,6 +92,9 @@ class Set : public detail::BasicSet<Set<K, Order>, Map<K, detail::NoValue, Order
   using typename Base::Key;
 
   Set() = default;
+  Set(std::initializer_list<std::remove_cvref_t<detail::KeyParameter<K>>> keys) {
+    for (const auto& key : keys) this->insert(key);
+  }
 
   [[nodiscard]] iterator lower_bound(Key key) const { return iterator(this->map_.lower_bound(key)); }
   [[nodiscard]] iterator upper_bound(Key key) const { return iterator(this->map_.upper_bound(key)); }
@@ -102,6 +107,9 @@ template <class K>
 class HashSet : public detail::BasicSet<HashSet<K>, HashMap<K, detail::NoValue>> {
  public:
   HashSet() = default;
+  HashSet(std::initializer_list<std::remove_cvref_t<detail::KeyParameter<K>>> keys) {
+    for (const auto& key : keys) this->insert(key);
+  }
 };
 
 template <class K, class Order>

@@ -6,14 +6,16 @@
 /// Any modification invalidates the results of view().
 ///
 ///     lockstep::String name;
-///     name.assign(message.name()->string_view());
+///     name = message.name();
 ///     if (name.view().starts_with("eu-")) ...
 
 #include <compare>
 #include <concepts>
 #include <string_view>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/text_argument.hpp"
 
 namespace lockstep {
 
@@ -24,6 +26,8 @@ class alignas(8) String {
   String() = default;
   String(std::string_view text) { assign(text); }
   String(const char* text) { assign(text); }
+  /// Takes a string field of a message, as do the functions below. An absent field is an empty text.
+  String(const detail::MessageString auto* field) { assign(field); }
   String(String&& other) noexcept { swap(other); }
   String& operator=(String&& other) noexcept {
     if (this != &other) {
@@ -32,7 +36,7 @@ class alignas(8) String {
     }
     return *this;
   }
-  String(const String&) = delete;
+  LOCKSTEP_DELETE_COPY(String);
   String& operator=(const String& other) { return *this = other.view(); }
   ~String() { free_block(); }
 
@@ -47,7 +51,7 @@ class alignas(8) String {
   [[nodiscard]] bool empty() const { return size_ == 0; }
 
   /// Replaces the contents. `text` may point into this string.
-  void assign(std::string_view text) {
+  void assign(detail::TextArgument text) {
     if (text.size() > capacity()) return replace(text, {});
     if (size_ > inline_bytes && text.size() <= inline_bytes) return shrink_to_inline(text);
     if (size_ > inline_bytes && Arena::current().should_replace(size_)) return replace(text, {});
@@ -59,14 +63,18 @@ class alignas(8) String {
     return *this;
   }
   String& operator=(std::convertible_to<const char*> auto text) { return *this = std::string_view(text); }
+  String& operator=(const detail::MessageString auto* field) {
+    assign(field);
+    return *this;
+  }
   /// `text` may point into this string.
-  void append(std::string_view text) {
+  void append(detail::TextArgument text) {
     const std::size_t size = size_ + text.size();
     if (size > capacity()) return replace(view(), text);
     write(size_, text);
     size_ = static_cast<std::uint32_t>(size);
   }
-  String& operator+=(std::string_view text) {
+  String& operator+=(detail::TextArgument text) {
     append(text);
     return *this;
   }
@@ -85,6 +93,9 @@ class alignas(8) String {
 
   friend bool operator==(const String& a, const std::same_as<String> auto& b) { return a.view() == b.view(); }
   friend bool operator==(const String& a, std::string_view b) { return a.view() == b; }
+  friend bool operator==(const String& a, const detail::MessageString auto* b) {
+    return a.view() == std::string_view(detail::TextArgument(b));
+  }
   friend std::strong_ordering operator<=>(const String& a, const std::same_as<String> auto& b) {
     return a.view() <=> b.view();
   }

@@ -22,6 +22,7 @@
 /// only inside a handler. It is move-only; call clone() to copy it.
 
 #include <array>
+#include <initializer_list>
 #include <ranges>
 #include <span>
 #include <tuple>
@@ -29,6 +30,7 @@
 #include <vector>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/migrate.hpp"
 
@@ -219,7 +221,8 @@ struct IndexKey {
     }
   }
   template <class First, class... Rest>
-  static std::weak_ordering compare_from(const auto& chain, KeyArg<typename First::Type> value, const auto&... more) {
+  static std::weak_ordering compare_from(const auto& chain, KeyParameter<typename First::Type> value,
+                                         const auto&... more) {
     const std::weak_ordering order = First::compare(First::Traits::view(chain.first), value);
     if constexpr (sizeof...(more) != 0) {
       if (order == 0) return compare_from<Rest...>(chain.rest, more...);
@@ -282,7 +285,7 @@ template <class Entries, class Rows, class Columns>
 class IndexView {
   using Row = typename Rows::mapped_type;
   template <std::size_t index>
-  using Value = KeyArg<typename std::tuple_element_t<index, Columns>::Type>;
+  using Value = KeyParameter<typename std::tuple_element_t<index, Columns>::Type>;
 
  public:
   using iterator = EntryPartIterator<typename Entries::const_iterator, RowOfRef<Rows>>;
@@ -364,6 +367,10 @@ class Table {
   using iterator = const_iterator;
 
   Table() = default;
+  /// Omits each row that insert() would reject.
+  Table(std::initializer_list<Row> initial) {
+    for (const Row& row : initial) insert(detail::clone_of(row));
+  }
 
   [[nodiscard]] Table clone() const {
     Table copy;
@@ -371,7 +378,8 @@ class Table {
     return copy;
   }
 
-  [[nodiscard]] static std::conditional_t<Primary::is_compound, key_type, Key> key_of(const Row& row) {
+  [[nodiscard]] static std::conditional_t<Primary::is_compound, key_type, detail::KeyArg<key_type>> key_of(
+      const Row& row) {
     return Primary::Traits::view(Primary::of(row));
   }
 
@@ -396,13 +404,17 @@ class Table {
   /// Serves lockstep::Prefetch. The table must not be empty.
   void start_probe(detail::Probe& probe, Key key) const { rows().start_probe(probe, key); }
   /// Serves lockstep::prefetched(). The table must not be empty.
-  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const { rows().run_probes(keys); }
+  void run_probes(std::span<const std::remove_cvref_t<detail::KeyArg<key_type>>> keys) const {
+    rows().run_probes(keys);
+  }
 
   /// Returns the rows in the order of the index that has this name.
   template <detail::NameLiteral name>
   [[nodiscard]] auto by() const {
     constexpr std::size_t matches = (std::size_t{Indexes::name == name.text} + ... + 0);
-    static_assert(matches == 1, "lockstep: by<NAME>() needs a Table that declares exactly one index with that name");
+    if constexpr (matches != 1)
+      detail::compile_error<"by() needs a Table of {0} that declares exactly one index with the name {1}", Row,
+                            detail::NamedSubject<name>>();
     constexpr std::size_t number = [] {
       std::size_t before = 0;
       static_cast<void>(((Indexes::name != name.text && ++before < sizeof...(Indexes)) && ...));

@@ -99,6 +99,28 @@ struct TestStreamItem {
   }
 };
 
+/// What a client gets for one request or query. See TestKitCore::next().
+struct TestResult {
+  /// Each kind but `none` is what the TestKitCore::expect function of that name expects.
+  enum class Kind { none, reply, refusal, no_reply, trap, incomplete, stuck, forbidden };
+
+  Kind kind = Kind::none;
+  TrapKind trap = TrapKind::none;  ///< Set for `trap`, `incomplete` and `stuck`.
+  std::uint32_t message_type = 0;  ///< Set for `reply` and `refusal`.
+  std::vector<std::byte> message = {};
+
+  [[nodiscard]] bool is_refusal() const { return kind == Kind::refusal; }
+  template <Message M>
+  [[nodiscard]] bool is() const {
+    return message_type == message_id<M>;
+  }
+  /// Returns the reply or the refusal, or null if it is not an M. The pointer is valid as long as this object.
+  template <Message M>
+  [[nodiscard]] const M* as() const {
+    return is<M>() ? &decode<M>(message.data()) : nullptr;
+  }
+};
+
 /// The non-template base of TestKit.
 class TestKitCore {
  public:
@@ -130,6 +152,7 @@ class TestKitCore {
   void send(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(send);
 
   /// Sends a request or runs a query whose fields are given as JSON, as `journal dump` prints them.
   template <Message M, class A, class Key>
@@ -164,6 +187,11 @@ class TestKitCore {
   void query(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { query<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(query);
+
+  /// Consumes the oldest pending result, of whatever kind, for a test that compares it with a model. Fails the test if
+  /// there is none.
+  [[nodiscard]] TestResult next();
 
   /// Consumes the oldest pending reply, which must be an M, and passes it to `check`. If `check` returns a
   /// value, false fails the test. Returns true unless the test has failed.

@@ -19,6 +19,7 @@
 #include <type_traits>
 
 #include "lockstep/context.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/query.hpp"
 
 namespace lockstep {
@@ -50,9 +51,11 @@ template <class Actor, class M>
 consteval bool check_invocable() {
   constexpr bool is_query =
       requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
-  static_assert(!is_query,
-                "lockstep: invoke() cannot run a query; use read(), or add a message whose handler takes a "
-                "lockstep::Context&");
+  if constexpr (is_query)
+    compile_error<
+        "invoke() cannot run the query {1} of {0}; use read(), or add a message whose handler takes a "
+        "lockstep::Context&",
+        Actor, M>();
   return check_received<Actor, M>() && !is_query;
 }
 
@@ -110,6 +113,7 @@ class Transaction : public Context {
   Result<Answer> invoke(Ref<To, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return invoke<M, Answer>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(invoke);
 
   /// Returns `reader(actor's struct, arguments...)`, or nullopt if the actor does not exist or has stopped. It needs no
   /// message, and sees what this transaction has written so far. The rules are those of GlobalQuery::read():

@@ -16,6 +16,7 @@
 #include <initializer_list>
 #include <span>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/sequence.hpp"
 
 namespace lockstep {
@@ -33,13 +34,14 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   using typename detail::Sequence<Vector, T>::const_iterator;
 
   Vector() = default;
+  Vector(std::initializer_list<T> values) { assign(values); }
   Vector(Vector&& other) noexcept { swap(other); }
   Vector& operator=(Vector&& other) noexcept {
     Vector taken(std::move(other));  // Move first: `other` may be *this, or be stored inside one of its elements.
     swap(taken);
     return *this;
   }
-  Vector(const Vector&) = delete;
+  LOCKSTEP_DELETE_COPY(Vector);
   Vector& operator=(const Vector&) = delete;
   ~Vector() {
     static_assert(check_element<T>());

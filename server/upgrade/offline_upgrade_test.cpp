@@ -35,9 +35,17 @@ struct Account {
 
   Fields fields;
 
-  void on(const Do& m, Context&) { fields.balance += m.a() - Fee; }
-  void on(const Alarm&, Query&) const {}
-  void on(const Pass&, Query&) const {}
+  void on(const Do& m, Context&)
+    requires(List::template contains<Do>)
+  {
+    fields.balance += m.a() - Fee;
+  }
+  void on(const Alarm&, Query&) const
+    requires(List::template contains<Alarm>)
+  {}
+  void on(const Pass&, Query&) const
+    requires(List::template contains<Pass>)
+  {}
 };
 
 /// A later release of the account actor, in which the message Pass replaces the message Do.

@@ -70,8 +70,8 @@ struct Listing {
   lockstep::FixedString<8> symbol;  // A field of the actor.
 
   void use(const Ticker& m, lockstep::Context& cx) {
-    if (!symbol.fits(m.symbol()->string_view())) return cx.refuse<Refused>(Reason::SymbolTooLong);
-    symbol = m.symbol()->string_view();
+    if (!symbol.fits(m.symbol())) return cx.refuse<Refused>(Reason::SymbolTooLong);
+    symbol = m.symbol();
   }
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-/// The samples of docs/guides/exploring.md. samples_test.py compiles this file.
+/// The samples of docs/guides/exploring.md and docs/reference/sdk.md. samples_test.py compiles this file.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/generator.hpp>
@@ -43,4 +43,11 @@ void generate(lockstep::Generator& g) {
 
 int main(int argc, char** argv) {
   return lockstep::run<Branch>(argc, argv, {.generate = generate});
+}
+
+int run_with_every_field(int argc, char** argv, decltype(lockstep::Program::load) load,
+                         std::span<const lockstep::ProgramCommand> commands) {
+  return lockstep::run<Branch>(
+      argc, argv,
+      {.load = load, .commands = commands, .release = 2, .retired_actors = {"bank.Audit"}, .generate = generate});
 }

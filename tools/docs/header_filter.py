@@ -24,6 +24,7 @@ BASE_CLASS = re.compile(
 HIDDEN = [
     rf"{COMMENT}template <.*\n(struct|inline constexpr \S+) [\w:]+<.*\n(( .*)?\n)*(}};)?",  # Specializations of traits.
     rf"{COMMENT}( *template <.*\n)? *friend (class|struct) .*",
+    r"^  LOCKSTEP_(DELETE_COPY|EXPLAIN_NAMED_FIELDS)\(.*",
     r"^ (private|protected):\n((  .*)?\n)*",
 ]
 

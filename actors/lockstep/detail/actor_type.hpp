@@ -2,7 +2,7 @@
 #pragma once
 
 /// ActorType is the type-erased description of an actor type: constant tables of function pointers, built at compile
-/// time. `actor_type<A>` also validates A with static_asserts.
+/// time. `actor_type<A>` also validates A.
 
 #include <algorithm>
 #include <array>
@@ -13,11 +13,13 @@
 #include <span>
 #include <string_view>
 #include <type_traits>
+#include <utility>
 #include <vector>
 
 #include "lockstep/access.hpp"
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/hosted_type.hpp"
@@ -169,17 +171,46 @@ concept HasName = requires {
   { A::name } -> std::convertible_to<const char*>;
 };
 
+/// Fails to compile, with the likely reason why A has no handler for M.
+template <class A, class M>
+consteval void explain_missing_handler() {
+  if constexpr (
+      requires(A& actor, const M& message, Transaction& tx) { actor.on(message, tx); } ||
+      requires(const A& actor, const M& message, GlobalQuery& query) { actor.on(message, query); }) {
+    compile_error<"the handler of {0} for {1} returns a value; make it return void, and call reply()", A, M>();
+  } else if constexpr (requires(A& actor, const M& message, GlobalQuery& query) { actor.on(message, query); }) {
+    compile_error<
+        "the query handler of {0} for {1} lacks `const`; add it after the parameters, or take a lockstep::Context& to "
+        "change the actor",
+        A, M>();
+  } else {
+    compile_error<
+        "{0} lists {1}, but has no handler for it; add a public `void on(const {1}&, lockstep::Context&)`, or `void "
+        "on(const {1}&, lockstep::Query&) const` for a query",
+        A, M>();
+  }
+}
+
 template <class A, class M>
 consteval bool check_handler() {
-  static_assert(Handles<A, M> || HandlesQuery<A, M>,
-                "lockstep: a message listed in Accepts or Receives has no handler; add `void on(const Message&, "
-                "lockstep::Context&)`, or `void on(const Message&, lockstep::Query&) const` for a query");
-  static_assert(!(Handles<A, M> && HandlesQuery<A, M>),
-                "lockstep: a message has both a handler and a query handler; queries are not journaled, so use a "
-                "separate message type for the query");
-  static_assert(!(HandlesQuery<A, M> && ReceivesOf<A>::template contains<M>),
-                "lockstep: a query is listed in Receives, but only clients send queries; move it to Accepts");
+  if constexpr (!Handles<A, M> && !HandlesQuery<A, M>) {
+    explain_missing_handler<A, M>();
+  } else if constexpr (Handles<A, M> && HandlesQuery<A, M>) {
+    compile_error<
+        "{0} has both a handler and a query handler for {1}; queries are not journaled, so use a separate message type "
+        "for the query",
+        A, M>();
+  } else if constexpr (HandlesQuery<A, M> && ReceivesOf<A>::template contains<M>) {
+    compile_error<"{0} lists the query {1} in Receives, but only clients send queries; move it to Accepts", A, M>();
+  }
   return Handles<A, M> != HandlesQuery<A, M>;
+}
+
+template <class A, class M>
+consteval void check_reply_to() {
+  if constexpr (!AcceptsOf<A>::template contains<M>)
+    compile_error<"{0} has a ReplyTo for {1}, which is not listed in Accepts; name the request, then its replies", A,
+                  M>();
 }
 
 template <class Outcome>
@@ -200,9 +231,7 @@ struct ReplyTable<ReplyTo<Request, Outcomes...>> {
 
 template <class A, class M, class... Rs>
 consteval std::span<const DeclaredReply> find_replies(Replies<Rs...>) {
-  static_assert(
-      (AcceptsOf<A>::template contains<typename Rs::RequestType> && ...),
-      "lockstep: the first argument of a ReplyTo is not listed in Accepts; name the request, then its replies");
+  (check_reply_to<A, typename Rs::RequestType>(), ...);
   std::span<const DeclaredReply> found;
   ((found = std::same_as<typename Rs::RequestType, M> ? std::span<const DeclaredReply>(ReplyTable<Rs>::value) : found),
    ...);
@@ -330,10 +359,14 @@ consteval Handler handler() {
   result.replies = replies_of<A, M>;
   result.keys = key_rule<A>();
   if constexpr (requires { typename A::Prefetches; }) {
-    static_assert(handles_hinted_messages<A>(typename A::Prefetches{}),
-                  "lockstep: a Prefetch names a message that is not in Accepts or Receives");
+    if constexpr (!handles_hinted_messages<A>(typename A::Prefetches{}))
+      compile_error<
+          "a Prefetch of {0} names a message that is not in Accepts or Receives; list the message, or remove the "
+          "Prefetch",
+          A>();
     constexpr std::size_t hints = count_hints<M>(typename A::Prefetches{});
-    static_assert(hints <= max_hints_per_message, "lockstep: Prefetches may have at most four hints for one message");
+    if constexpr (hints > max_hints_per_message)
+      compile_error<"the Prefetches of {0} have more than four hints for {1}; remove some", A, M>();
     constexpr std::size_t actor_hints = count_actor_hints<M>(typename A::Prefetches{});
     if constexpr (actor_hints != 0) result.name_actors = name_actors<A, M>;
     if constexpr (hints != actor_hints) result.start_probes = start_probes<A, M>;
@@ -352,13 +385,21 @@ consteval Handler handler() {
   return result;
 }
 
+template <class A, class Received>
+consteval bool check_listed_once() {
+  if constexpr (AcceptsOf<A>::template contains<Received>)
+    compile_error<
+        "{0} lists {1} in both Accepts and Receives; keep it in Accepts if clients may send it, and otherwise in "
+        "Receives",
+        A, Received>();
+  return true;
+}
+
 template <class A, class Accepted, class Received>
 struct HandlerTable;
 template <class A, class... As, class... Rs>
 struct HandlerTable<A, MessageList<As...>, Receives<Rs...>> {
-  static_assert(!(MessageList<As...>::template contains<Rs> || ...),
-                "lockstep: a message is listed in both Accepts and Receives; keep it in Accepts if clients may send "
-                "it, and otherwise in Receives");
+  static_assert((check_listed_once<A, Rs>() && ...));
   static constexpr std::array<Handler, MessageList<As..., Rs...>::count> value{handler<A, As>()...,
                                                                                handler<A, Rs>()...};
 };
@@ -405,9 +446,17 @@ void handle_outcome(std::byte* root, const std::byte* payload, Transaction& tx) 
 
 template <class A, class Request, class Answer, std::uint32_t answer_bytes>
 consteval CallType call_type(Call<Request, Answer, answer_bytes>) {
-  static_assert(HandlesOutcomes<A, Request, Answer>,
-                "lockstep: a Call needs a handler for each outcome; add `void answered(const Request&, const Answer&, "
-                "lockstep::Context&)` and `void failed(const Request&, lockstep::TrapKind, lockstep::Context&)`");
+  if constexpr (!HandlesAnswer<A, Request, Answer>)
+    compile_error<
+        "{0} has no handler for the answer to its Call of {1}; add a public `void answered(const {1}&, const {2}&, "
+        "lockstep::Context&)`",
+        A, Request, Answer>();
+  if constexpr (!HandlesFailure<A, Request>)
+    compile_error<
+        "{0} has no handler for the failure of its Call of {1}; add a public `void failed(const {1}&, "
+        "lockstep::TrapKind, lockstep::Context&)`",
+        A, Request>();
+
   Handler outcome{.message_type = message_id<Request>, .message_name = Request::GetFullyQualifiedName()};
   if constexpr (HandlesOutcomes<A, Request, Answer>) outcome.handle = handle_outcome<A, Request, Answer>;
   outcome.is_transaction = !HandlesOutcomes<A, Request, Answer, Context>;
@@ -425,10 +474,57 @@ struct CallTable<A, Calls<Cs...>> {
   static constexpr std::array<CallType, Calls<Cs...>::count> value{call_type<A>(Cs{})...};
 };
 
+template <class A, class M>
+consteval void check_creator() {
+  if constexpr (!Lists<A, M> || !Handles<A, M>)
+    compile_error<"{0} lists {1} in Creates; list only messages from Accepts or Receives there, and no queries", A,
+                  M>();
+}
+
 template <class A, class... Ms>
 consteval void check_creates(Creates<Ms...>) {
-  static_assert(sizeof...(Ms) != 0 && ((Lists<A, Ms> && Handles<A, Ms>) && ...),
-                "lockstep: Creates must list one or more messages from Accepts or Receives, and no queries");
+  if constexpr (sizeof...(Ms) == 0)
+    compile_error<"the Creates of {0} is empty; list the messages that create the actor", A>();
+  (check_creator<A, Ms>(), ...);
+}
+
+template <class A, class M>
+concept ListsCall = A::Calls::template contains<M>;
+
+template <class A, class M, bool is_outcome>
+constexpr auto check_listed() {
+  if constexpr (is_outcome && !ListsCall<A, M>) {
+    compile_error<
+        "{0} has answered() or failed() for {1}, which it cannot call; add a lockstep::Call<{1}, ANSWER> to its Calls, "
+        "or delete the handler",
+        A, M>();
+  } else if constexpr (!is_outcome && !Lists<A, M>) {
+    compile_error<
+        "{0} has a handler for {1}, but does not list it; add it to Accepts if clients may send it, or else to "
+        "Receives",
+        A, M>();
+  }
+}
+
+/// C++ cannot enumerate overloads. But overload resolution tries to convert this argument to the message of each one,
+/// and so calls check_listed(). The conversion is never chosen.
+template <class A, bool is_outcome>
+struct HandlerProbe {
+  template <Message M>
+    requires(!std::is_void_v<decltype(check_listed<A, M, is_outcome>())>)
+  operator const M&() const volatile;
+};
+
+/// Rejects a handler that no list names, because it would never run.
+template <class A>
+consteval void check_unlisted_handlers() {
+  // A generic handler cannot take a volatile rvalue as its `const auto&`, so its body is not instantiated.
+  using Request = volatile HandlerProbe<A, false>;
+  using Called = volatile HandlerProbe<A, true>;
+  [[maybe_unused]] constexpr bool results[] = {
+      requires(A& actor, Transaction& tx) { actor.on(std::declval<Request>(), tx); },
+      requires(A& actor, Transaction& tx) { actor.answered(std::declval<Called>(), AnyField{}, tx); },
+      requires(A& actor, Transaction& tx) { actor.failed(std::declval<Called>(), TrapKind::none, tx); }};
 }
 
 template <class List>
@@ -444,9 +540,10 @@ struct IdTable<Sends<>> {
 
 template <class A>
 consteval bool check_actor() {
-  static_assert(HasName<A>, "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";`");
-  static_assert(HasAccepts<A> || HasReceives<A>,
-                "lockstep: an actor type lists no messages; add `using Accepts = lockstep::Accepts<...>;`");
+  if constexpr (!HasName<A>)
+    compile_error<"the actor type {0} has no name; add `static constexpr auto name = \"...\";`", A>();
+  if constexpr (!HasAccepts<A> && !HasReceives<A>)
+    compile_error<"the actor type {0} lists no messages; add a public `using Accepts = lockstep::Accepts<...>;`", A>();
   return HasName<A> && (HasAccepts<A> || HasReceives<A>);
 }
 
@@ -473,16 +570,20 @@ LOCKSTEP_DECLARES(idle_invariants);
 /// Rejects the optional members that the SDK cannot see, and would therefore ignore.
 template <class A>
 consteval void check_hooks() {
-  static_assert(!std::is_final_v<A>,
-                "lockstep: an actor type cannot be final, because its hooks could not be checked; remove `final`");
-  static_assert(
-      Starts<A> || !Declares_start<A>,
-      "lockstep: start() would never be called; declare it as public `void start(lockstep::Context&)`, or rename it");
-  static_assert(HandlesUpgrade<A> || !Declares_upgraded<A>,
-                "lockstep: upgraded() would never be called; declare only one, as public `void "
-                "upgraded(lockstep::From<RELEASE>, lockstep::Context&)`, or rename it");
-#define LOCKSTEP_REQUIRE_PUBLIC(Name, use) \
-  static_assert(requires { use; } || !Declares_##Name<A>, "lockstep: " #Name " would be ignored; make it public")
+  if constexpr (std::is_final_v<A>)
+    compile_error<"the actor type {0} cannot be final, because its hooks could not be checked; remove `final`", A>();
+  if constexpr (!Starts<A> && Declares_start<A>)
+    compile_error<
+        "{0}::start() would never be called; declare it as public `void start(lockstep::Context&)`, or rename it", A>();
+  if constexpr (!HandlesUpgrade<A> && Declares_upgraded<A>)
+    compile_error<
+        "{0}::upgraded() would never be called; declare only one, as public `void upgraded(lockstep::From<RELEASE>, "
+        "lockstep::Context&)`, or rename it",
+        A>();
+
+#define LOCKSTEP_REQUIRE_PUBLIC(Name, use)                \
+  if constexpr (!requires { use; } && Declares_##Name<A>) \
+  compile_error<"{0}::" #Name " would be ignored; make it public", A>()
   LOCKSTEP_REQUIRE_PUBLIC(Accepts, typename A::Accepts);
   LOCKSTEP_REQUIRE_PUBLIC(Receives, typename A::Receives);
   LOCKSTEP_REQUIRE_PUBLIC(Sends, typename A::Sends);
@@ -510,8 +611,8 @@ struct AnyInvariants {
 template <class A>
 consteval std::uint64_t arena_bytes_of() {
   if constexpr (requires { A::arena_bytes; }) {
-    static_assert(A::arena_bytes >= 4096 && A::arena_bytes % 4096 == 0 && A::arena_bytes <= std::uint64_t{1} << 36,
-                  "lockstep: arena_bytes must be a multiple of 4096 between 4 KiB and 64 GiB");
+    if constexpr (A::arena_bytes < 4096 || A::arena_bytes % 4096 != 0 || A::arena_bytes > std::uint64_t{1} << 36)
+      compile_error<"{0}::arena_bytes must be a multiple of 4096 between 4 KiB and 64 GiB", A>();
     return A::arena_bytes;
   } else {
     return HostedSearch{}.add<A>() == 0 ? default_arena_bytes : default_hosted_arena_bytes;
@@ -532,17 +633,21 @@ consteval void find_invariants(ActorType& type) {
   constexpr bool has_global = requires { static_cast<OfAll>(&A::invariants); };
   constexpr bool has_idle_own = requires { static_cast<OfActor>(&A::idle_invariants); };
   constexpr bool has_idle_global = requires { static_cast<OfAll>(&A::idle_invariants); };
-  static_assert(
+  constexpr bool is_well_declared =
       has_own == requires(A& actor, Invariants& check) { actor.invariants(check); } &&
-          has_global == requires(A& actor, GlobalInvariants& check) { actor.invariants(check); } &&
-          has_idle_own == requires(A& actor, Invariants& check) { actor.idle_invariants(check); } &&
-          has_idle_global == requires(A& actor, GlobalInvariants& check) { actor.idle_invariants(check); } &&
-          (has_own || has_global || !Declares_invariants<A>) &&
-          (has_own == has_global || requires(A& actor) { actor.invariants(AnyInvariants{}); }) &&
-          (has_idle_own == has_idle_global || requires(A& actor) { actor.idle_invariants(AnyInvariants{}); }) &&
-          (has_idle_own || has_idle_global || !Declares_idle_invariants<A>),
-      "lockstep: invariants() or idle_invariants() is private or has a wrong signature; declare it as `void "
-      "NAME(lockstep::Invariants&) const` or as `static void NAME(lockstep::GlobalInvariants&)`");
+      has_global == requires(A& actor, GlobalInvariants& check) { actor.invariants(check); } &&
+      has_idle_own == requires(A& actor, Invariants& check) { actor.idle_invariants(check); } &&
+      has_idle_global == requires(A& actor, GlobalInvariants& check) { actor.idle_invariants(check); } &&
+      (has_own || has_global || !Declares_invariants<A>) &&
+      (has_own == has_global || requires(A& actor) { actor.invariants(AnyInvariants{}); }) &&
+      (has_idle_own == has_idle_global || requires(A& actor) { actor.idle_invariants(AnyInvariants{}); }) &&
+      (has_idle_own || has_idle_global || !Declares_idle_invariants<A>);
+  if constexpr (!is_well_declared)
+    compile_error<
+        "invariants() or idle_invariants() of {0} is private or has a wrong signature; declare it as `void "
+        "NAME(lockstep::Invariants&) const` or as `static void NAME(lockstep::GlobalInvariants&)`",
+        A>();
+
   if constexpr (has_own) type.invariants.of_actor = check_invariants<A, static_cast<OfActor>(&A::invariants)>;
   if constexpr (has_idle_own)
     type.idle_invariants.of_actor = check_invariants<A, static_cast<OfActor>(&A::idle_invariants)>;
@@ -553,8 +658,8 @@ consteval void find_invariants(ActorType& type) {
 template <class A>
 consteval std::span<const Exemption> exemptions_of() {
   if constexpr (requires { std::span<const Exemption>(A::exemptions); }) {
-    static_assert(std::ranges::none_of(A::exemptions, [](const Exemption& each) { return each.reason.empty(); }),
-                  "lockstep: an exemption has no reason; say why the code cannot change a handler's result");
+    if constexpr (std::ranges::any_of(A::exemptions, [](const Exemption& each) { return each.reason.empty(); }))
+      compile_error<"an exemption of {0} has no reason; say why the code cannot change a handler's result", A>();
     return A::exemptions;
   } else {
     return {};
@@ -580,6 +685,7 @@ consteval ActorType make_actor_type() {
     if constexpr (check_state<A>()) {
       result.table = state_table<A>;
       result.hosted = hosted_fields<A>;
+      StreamTable<A, arena_bytes_of<A>()>::check();
       result.streams = StreamTable<A, arena_bytes_of<A>()>::value;
     }
     result.construct = construct<A>;
@@ -594,14 +700,16 @@ consteval ActorType make_actor_type() {
     if constexpr (HasMetrics<A>) result.metrics = MetricTable<A>::value;
     result.has_tracked_fields = HasIndexes<A> || HasMetrics<A>;
     if constexpr (requires { A::queries_initial_state; }) {
-      static_assert(!A::queries_initial_state || !Starts<A>,
-                    "lockstep: queries_initial_state cannot be combined with start(), which a query cannot run");
+      if constexpr (A::queries_initial_state && Starts<A>)
+        compile_error<"{0} has both queries_initial_state and start(), which a query cannot run; remove one of them",
+                      A>();
       result.queries_initial_state = A::queries_initial_state;
     }
     result.handlers = HandlerTable<A, typename AcceptsOf<A>::Messages, ReceivesOf<A>>::value;
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
     if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;
     if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});
+    check_unlisted_handlers<A>();
     find_invariants<A>(result);
     result.exemptions = exemptions_of<A>();
     result.printed_type = print_type<A>();

@@ -4,10 +4,12 @@
 /// The functions that Map and HashMap share. A function with a std::map name behaves as in std::map, except that a
 /// violated precondition is a misuse trap. BasicMap owns the entries, and `Index` (MapTree or HashTable) locates them.
 
+#include <initializer_list>
 #include <iterator>
 #include <span>
 
 #include "lockstep/cursor.hpp"
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/probe.hpp"
@@ -130,7 +132,7 @@ class alignas(8) BasicMap {
   using Place = typename Index::Place;
 
  public:
-  using Key = KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
+  using Key = KeyParameter<K>;  ///< Key parameter type: K, const K&, or any text for a key that is a string.
   using key_type = K;
   using mapped_type = V;
   using value_type = typename Index::Entry;
@@ -139,6 +141,10 @@ class alignas(8) BasicMap {
   using const_iterator = MapIterator<Index, true>;
 
   BasicMap() = default;
+  /// Takes entries in braces, as in `{{1, "a"}, {2, "b"}}`. Keeps the first of several entries with one key.
+  BasicMap(std::initializer_list<std::pair<std::remove_cvref_t<Key>, V>> entries) : BasicMap() {
+    for (const auto& [key, value] : entries) insert(key, clone_of(value));
+  }
   BasicMap(BasicMap&& other) noexcept : index_(other.index_.take()) {}
   BasicMap& operator=(BasicMap&& other) noexcept {
     const Index taken = other.index_.take();  // `other` may be this map or a part of one of its values.
@@ -146,6 +152,7 @@ class alignas(8) BasicMap {
     index_ = taken;
     return *this;
   }
+  LOCKSTEP_DELETE_COPY(BasicMap);
   ~BasicMap() {
     static_assert(check_element<V>());
     free_all();
@@ -284,7 +291,7 @@ class alignas(8) BasicMap {
   /// Serves lockstep::Prefetch. The map must not be empty.
   void start_probe(Probe& probe, Key key) const { index_.start_probe(probe, key); }
   /// Serves lockstep::prefetched(), with at most probe_group_size keys. The map must not be empty.
-  void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const { index_.run_probes(keys); }
+  void run_probes(std::span<const std::remove_cvref_t<KeyArg<K>>> keys) const { index_.run_probes(keys); }
 
  protected:
   [[nodiscard]] const Index& index() const { return index_; }

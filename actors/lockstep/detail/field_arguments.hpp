@@ -15,6 +15,7 @@
 #include <utility>
 #include <variant>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/flatbuffers.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/scalar_table.hpp"
@@ -186,12 +187,69 @@ inline constexpr bool encodable = [] {
 
 namespace detail {
 
+/// lockstep-flatc specialises this for each message. A specialisation has the template `Fields`, with one member per
+/// field, tie(), which lists those members, their `declarations`, and the `schema` of the message's file.
+template <class M>
+struct FieldList {};
+
+/// The fields of M, as in "account:uint64, memo:string". The output of plain flatc lacks them.
+template <class M>
+inline constexpr auto field_declarations = NameLiteral("those of its schema");
+template <class M>
+  requires requires { FieldList<M>::declarations; }
+inline constexpr auto field_declarations<M> = NameLiteral(FieldList<M>::declarations);
+
+/// The subject of a compile error that stands for one field of M.
+template <class M, std::size_t index>
+struct MessageFieldSubject {
+  static constexpr void write_subject(ErrorText& text) {
+    if constexpr (requires { FieldList<M>::declarations; }) {
+      std::string_view rest = FieldList<M>::declarations;
+      for (std::size_t i = 0; i != index; ++i) rest.remove_prefix(rest.find(' ') + 1);
+      text << "the field `" << rest.substr(0, rest.find(',')) << "`";
+    } else {
+      text << "a field";
+    }
+  }
+};
+
+/// Fails to compile, and names the first field from `index` on that does not get a suitable argument.
+template <class M, std::size_t index, class... Args>
+consteval void explain_arguments() {
+  using Declarations = NamedSubject<field_declarations<M>>;
+  using Subject = MessageFieldSubject<M, index>;
+  constexpr std::size_t fields = std::tuple_size_v<FieldsOf<M>>;
+
+  if constexpr (sizeof...(Args) > fields) {
+    compile_error<"{0} gets more arguments than it has fields; pass one value for each of its fields, in order: {1}", M,
+                  Declarations>();
+  } else if constexpr (sizeof...(Args) < fields) {
+    compile_error<"{0} gets no argument for {1}; pass one value for each of its fields, in order: {2}", M,
+                  MessageFieldSubject<M, sizeof...(Args)>, Declarations>();
+  } else {
+    using Arg = std::remove_cvref_t<std::tuple_element_t<index, std::tuple<Args&...>>>;
+    if constexpr (field_accepts<std::tuple_element_t<index, FieldsOf<M>>, Arg>()) {
+      explain_arguments<M, index + 1, Args...>();
+    } else {
+      compile_error<
+          "{1} of {0} cannot take an argument of type {2}; pass a value that is of the field's kind and not wider than "
+          "it",
+          M, Subject, Arg>();
+    }
+  }
+}
+
 template <class M, class... Args>
 consteval bool check_fields() {
-  static_assert(encodable<M, Args...>,
-                "lockstep: the arguments do not match the message's fields; pass one value per field, in schema order, "
-                "of the field's kind and not wider than it");
-  return encodable<M, Args...>;
+  if constexpr (encodable<M, Args...>) {
+    return true;
+  } else if constexpr (TableMessage<M>) {
+    explain_arguments<M, 0, Args...>();
+  } else {
+    compile_error<"the arguments do not match the struct {0}; pass one value for each of its fields, in order: {1}", M,
+                  NamedSubject<field_declarations<M>>>();
+  }
+  return false;
 }
 
 /// The type in which table() stores an argument: a value for temporaries and trivially copyable types, otherwise a

@@ -93,6 +93,8 @@ template <class T, std::size_t Total, std::size_t At, std::size_t Extent = 2>
 consteval std::size_t initialisers_of_field() {
   if constexpr (At + Extent > Total || !nested_fits<T, At, Extent, 0>) {
     return 1;
+  } else if constexpr (nested_fits<T, At, Extent, Total - At - 1>) {
+    return 1;  // A container takes braces of any length, so this saves trying them all.
   } else if constexpr (nested_fits<T, At, Extent, Total - At - Extent> &&
                        !nested_fits<T, At, Extent, Total - At - Extent + 1> &&
                        !nested_fits<T, At, Extent + 1, Total - At - Extent>) {

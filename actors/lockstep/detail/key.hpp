@@ -21,6 +21,7 @@
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/probe.hpp"
 #include "lockstep/detail/siphash.hpp"
+#include "lockstep/detail/text_argument.hpp"
 #include "lockstep/fixed_string.hpp"
 #include "lockstep/string.hpp"
 
@@ -209,6 +210,10 @@ using KeyArg = typename KeyTraits<K>::Arg;
 
 template <class K>
 inline constexpr bool is_text_key = std::is_same_v<KeyArg<K>, std::string_view>;
+
+/// The type in which a container's public functions take a key.
+template <class K>
+using KeyParameter = std::conditional_t<is_text_key<K>, TextArgument, KeyArg<K>>;
 
 template <class K>
 [[nodiscard, gnu::always_inline]] inline std::weak_ordering order_of_keys(KeyArg<K> a, KeyArg<K> b) {

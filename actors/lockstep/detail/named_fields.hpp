@@ -10,7 +10,19 @@
 #include <string_view>
 #include <tuple>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/table_encoder.hpp"
+
+#define LOCKSTEP_NAMED_FIELDS_ERROR                                                                                  \
+  "lockstep: the arguments do not match the message; compare the spelling, order and type of each named field with " \
+  "the message's `fields`, and check the arguments before them"
+
+/// Declares the overload of a member function that is chosen if named fields do not fit, because only an ellipsis takes
+/// any braces. The compiler then prints `fields` and the reason, instead of "no matching function". `volatile` makes
+/// this overload lose a call without arguments.
+#define LOCKSTEP_EXPLAIN_NAMED_FIELDS(function)                                                               \
+  LOCKSTEP_ALLOW_CXX26(template <Message M, class Answer = void, auto fields = detail::field_declarations<M>> \
+                       void function(...) volatile = delete (LOCKSTEP_NAMED_FIELDS_ERROR))
 
 namespace lockstep {
 
@@ -18,11 +30,6 @@ namespace lockstep {
 using BinarySchema = std::span<const unsigned char>;
 
 namespace detail {
-
-/// lockstep-flatc specialises this for each message. A specialisation has the template `Fields`, with one member per
-/// field, tie(), which lists those members, and the `schema` of the message's file.
-template <class M>
-struct FieldList {};
 
 /// Returns the schema of the file that defines M, with all that it includes. It is empty for the output of plain flatc.
 template <class M>
@@ -205,5 +212,10 @@ template <TableMessage T>
   };
   return std::apply(keep, detail::FieldList<T>::tie(fields));
 }
+
+// As LOCKSTEP_EXPLAIN_NAMED_FIELDS. The constraint keeps the call for a table without fields unambiguous.
+LOCKSTEP_ALLOW_CXX26(template <TableMessage T, auto fields = detail::field_declarations<T>>
+                     requires(std::tuple_size_v<detail::FieldsOf<T>> !=
+                              0) void table(...) = delete (LOCKSTEP_NAMED_FIELDS_ERROR));
 
 }  // namespace lockstep

@@ -16,6 +16,7 @@
 #include <type_traits>
 #include <utility>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/compiler_options.hpp"
 #include "lockstep/detail/fields.hpp"
 
@@ -317,114 +318,148 @@ concept Persistent = detail::fault_of<T>() == StateFault::none;
 
 namespace detail {
 
-/// Fails to compile with the message for `Fault`. `T` is otherwise unused: it gives each faulty type its own
-/// instantiation, so that the compiler reports them all.
-template <class T, StateFault Fault>
-consteval bool explain() {
-  static_assert(Fault != StateFault::long_double,
-                "lockstep: state contains a long double, whose size, padding and results differ between machines; use "
-                "lockstep::Fixed or double");
-  static_assert(Fault != StateFault::plain_char,
-                "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use "
-                "std::int8_t or std::uint8_t for numbers and lockstep::String or FixedString for text");
-  static_assert(Fault != StateFault::extended_number,
-                "lockstep: state contains a SIMD vector or a number type that only some compilers have; use float, "
-                "double, an integer or a lockstep::Array of them");
-  static_assert(Fault != StateFault::pointer,
-                "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a "
-                "lockstep::Pool handle instead, or keep the object that has the pointer in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::smart_pointer,
-                "lockstep: state contains a smart pointer, whose object is outside the arena; use lockstep::Optional "
-                "or a lockstep::Pool handle, or keep the object in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::view,
-                "lockstep: state contains a string_view or a span, which holds an address; copy the data into a "
-                "lockstep::String or Vector");
-  static_assert(Fault != StateFault::reference,
-                "lockstep: state contains a reference, but addresses differ between replicas; store a key, an index or "
-                "a lockstep::Pool handle instead");
-  static_assert(Fault != StateFault::no_default,
-                "lockstep: state contains a class without a default constructor; add one and list the fields with "
-                "LOCKSTEP_FIELDS, store the values in a plain struct, or keep the object in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::virtual_function,
-                "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch, or "
-                "keep the object in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::std_container,
-                "lockstep: state contains a std container, a std::string or a similar class, which allocates outside "
-                "the arena; use lockstep::Vector, String, Map, HashMap, Set, Table, Ring or Pool, or keep the object "
-                "that has it in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::std_optional,
-                "lockstep: state contains a std::optional or a similar class, whose bytes are undefined while it is "
-                "empty; use lockstep::Optional");
-  static_assert(Fault != StateFault::std_variant,
-                "lockstep: state contains a std::variant or a std::expected, whose unused bytes are undefined; use a "
-                "lockstep::Optional for each alternative");
-  static_assert(Fault != StateFault::std_tuple,
-                "lockstep: state contains a std::pair or a std::tuple, whose layout depends on the standard library; "
-                "use a struct with named fields");
-  static_assert(Fault != StateFault::synchronisation,
-                "lockstep: state contains an atomic or a lock, but only one thread at a time runs an actor; use a "
-                "plain value, and remove the lock");
-  static_assert(Fault != StateFault::owning_class,
-                "lockstep: state contains a class that is not an aggregate and has a destructor, so it may own memory "
-                "outside the arena; keep it in a lockstep::Hosted<T>, or make it a plain aggregate, without "
-                "constructors and private fields");
-  static_assert(
-      Fault != StateFault::opaque_class,
-      "lockstep: state contains a class with constructors or private fields, which cannot be inspected; list its "
-      "fields with LOCKSTEP_FIELDS(Type, a, b), make it a plain aggregate, or keep it in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::base_class,
-                "lockstep: state has a base class, so its fields cannot be inspected; make the base a field, or list "
-                "all fields of a value type with LOCKSTEP_FIELDS(Type, a, b)");
-  static_assert(Fault != StateFault::union_type,
-                "lockstep: state contains a union, whose unused bytes make the state hash nondeterministic; use an "
-                "enum and separate fields, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)");
-  static_assert(
-      Fault != StateFault::anonymous_member,
-      "lockstep: state contains a struct whose fields cannot be counted, as with an anonymous union or a reference; "
-      "use separate fields that hold values, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)");
-  static_assert(Fault != StateFault::too_many_fields,
-                "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
-                "structs and use lockstep::Array for fixed arrays");
-  static_assert(Fault != StateFault::bit_field,
-                "lockstep: state contains a bit-field or a packed struct, or uses [[no_unique_address]]; use whole "
-                "integers or bool, and remove the attribute");
-  static_assert(Fault != StateFault::alignment,
-                "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas, use the "
-                "library's unaligned type, or keep the object in a lockstep::Hosted<T>");
-  static_assert(Fault != StateFault::declared_resource,
-                "lockstep: LOCKSTEP_FIELDS names a type that has a destructor or cannot be copied, so it is not a "
-                "plain value; keep it in a lockstep::Hosted<T>");
-  static_assert(
-      Fault != StateFault::undeclared_bytes,
-      "lockstep: LOCKSTEP_FIELDS does not account for the bytes of its type; list each stored field once, in order; a "
-      "type that is packed, or has both padding and hidden members, needs a plain struct or a lockstep::Hosted<T>");
-  return Fault == StateFault::none;
+/// Returns the rest of a sentence whose subject is the faulty field or type.
+constexpr std::string_view explanation_of(StateFault fault) {
+  switch (fault) {
+    case StateFault::long_double:
+      return "contains a long double, whose size, padding and results differ between machines; use lockstep::Fixed or "
+             "double";
+    case StateFault::plain_char:
+      return "contains a plain char or wchar_t, whose sign or size differs between machines; use std::int8_t or "
+             "std::uint8_t for numbers and lockstep::String or FixedString for text";
+    case StateFault::extended_number:
+      return "contains a SIMD vector or a number type that only some compilers have; use float, double, an integer or "
+             "a lockstep::Array of them";
+    case StateFault::pointer:
+      return "contains a pointer, but addresses differ between replicas; store a key, an index or a lockstep::Pool "
+             "handle instead, or keep the object that has the pointer in a lockstep::Hosted<T>";
+    case StateFault::smart_pointer:
+      return "contains a smart pointer, whose object is outside the arena; use lockstep::Optional or a lockstep::Pool "
+             "handle, or keep the object in a lockstep::Hosted<T>";
+    case StateFault::view:
+      return "contains a string_view or a span, which holds an address; copy the data into a lockstep::String or "
+             "Vector";
+    case StateFault::reference:
+      return "contains a reference, but addresses differ between replicas; store a key, an index or a lockstep::Pool "
+             "handle instead";
+    case StateFault::no_default:
+      return "contains a class without a default constructor; add one and list the fields with LOCKSTEP_FIELDS, store "
+             "the values in a plain struct, or keep the object in a lockstep::Hosted<T>";
+    case StateFault::virtual_function:
+      return "has virtual functions, which add a vtable pointer; use an enum field and a switch, or keep the object in "
+             "a lockstep::Hosted<T>";
+    case StateFault::std_container:
+      return "contains a std container, a std::string or a similar class, which allocates outside the arena; use "
+             "lockstep::Vector, String, Map, HashMap, Set, Table, Ring or Pool, or keep the object that has it in a "
+             "lockstep::Hosted<T>";
+    case StateFault::std_optional:
+      return "contains a std::optional or a similar class, whose bytes are undefined while it is empty; use "
+             "lockstep::Optional";
+    case StateFault::std_variant:
+      return "contains a std::variant or a std::expected, whose unused bytes are undefined; use a lockstep::Optional "
+             "for each alternative";
+    case StateFault::std_tuple:
+      return "contains a std::pair or a std::tuple, whose layout depends on the standard library; use a struct with "
+             "named fields";
+    case StateFault::synchronisation:
+      return "contains an atomic or a lock, but only one thread at a time runs an actor; use a plain value, and remove "
+             "the lock";
+    case StateFault::owning_class:
+      return "contains a class that is not an aggregate and has a destructor, so it may own memory outside the arena; "
+             "keep it in a lockstep::Hosted<T>, or make it a plain aggregate, without constructors and private fields";
+    case StateFault::opaque_class:
+      return "contains a class with constructors or private fields, which cannot be inspected; list its fields with "
+             "LOCKSTEP_FIELDS(Type, a, b), make it a plain aggregate, or keep it in a lockstep::Hosted<T>";
+    case StateFault::base_class:
+      return "has a base class, so its fields cannot be inspected; make the base a field, or list all fields of a "
+             "value type with LOCKSTEP_FIELDS(Type, a, b)";
+    case StateFault::union_type:
+      return "contains a union, whose unused bytes make the state hash nondeterministic; use an enum and separate "
+             "fields, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)";
+    case StateFault::anonymous_member:
+      return "contains a struct whose fields cannot be counted, as with an anonymous union or a reference; use "
+             "separate fields that hold values, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)";
+    case StateFault::too_many_fields:
+      return "has more than 32 fields in one struct (or long C arrays); group them into nested structs and use "
+             "lockstep::Array for fixed arrays";
+    case StateFault::bit_field:
+      return "contains a bit-field or a packed struct, or uses [[no_unique_address]]; use whole integers or bool, and "
+             "remove the attribute";
+    case StateFault::alignment:
+      return "requires more than the arena's 16-byte alignment; remove the alignas, use the library's unaligned type, "
+             "or keep the object in a lockstep::Hosted<T>";
+    case StateFault::declared_resource:
+      return "has a LOCKSTEP_FIELDS type that has a destructor or cannot be copied, so it is not a plain value; keep "
+             "it in a lockstep::Hosted<T>";
+    case StateFault::undeclared_bytes:
+      return "has a LOCKSTEP_FIELDS list that does not account for the bytes of its type; list each stored field once, "
+             "in order; a type that is packed, or has both padding and hidden members, needs a plain struct or a "
+             "lockstep::Hosted<T>";
+    case StateFault::none:
+      break;
+  }
+  return "";
 }
 
-/// Checks one field or element type. `Owner` and `Index` identify it in the compiler's diagnostics.
-template <class Owner, std::size_t Index, class T, class... Seen>
+/// The subjects of an error about state. See compile_error().
+template <StateFault fault>
+struct FaultSubject {
+  static constexpr void write_subject(ErrorText& text) { text << explanation_of(fault); }
+};
+template <class Root>
+struct TypeSubject {
+  static constexpr void write_subject(ErrorText& text) {
+    text << "the state type ";
+    detail::write_subject<Root>(text);
+  }
+};
+template <class Root, class Owner, std::size_t Index>
+struct FieldSubject {
+  static constexpr void write_subject(ErrorText& text) {
+    text << "the field ";
+    detail::write_subject<Owner>(text);
+    text << "::" << field_name<Owner, Index>;
+    if (std::is_same_v<Root, Owner>) return;
+
+    text << " in ";
+    detail::write_subject<Root>(text);
+  }
+};
+
+/// Checks one field or element type of `Root`. `Place` is the subject that names the innermost enclosing field.
+template <class Root, class Place, class T, class... Seen>
 consteval bool check_part();
 
-template <class Owner, class... Seen, class... Parts, std::size_t... Index>
+template <class Root, class Place, class Owner, class... Seen, class... Parts, std::size_t... Index>
 consteval bool check_parts(TypeList<Parts...>, std::index_sequence<Index...>) {
-  return (check_part<Owner, Index, std::remove_cv_t<Parts>, Seen...>() && ... && true);
+  if constexpr (Container<Owner>) {
+    return (check_part<Root, Place, std::remove_cv_t<Parts>, Owner, Seen...>() && ... && true);
+  } else {
+    return (check_part<Root, FieldSubject<Root, Owner, Index>, std::remove_cv_t<Parts>, Owner, Seen...>() && ... &&
+            true);
+  }
 }
 
-template <class Owner, std::size_t Index, class T, class... Seen>
+template <class Root, class Place, class T, class... Seen>
 consteval bool check_part() {
-  static_assert(!IsStream<T> || !(Container<Seen> || ...),
-                "lockstep: a stream is inside a container; make it a field of the actor, or use one actor per stream");
-  static_assert(!IsHosted<T> || !(Container<Seen> || ...),
-                "lockstep: a Hosted is inside a container or a saved form; use one actor for each object, or host one "
-                "class that contains them all");
+  if constexpr (IsStream<T> && (Container<Seen> || ...))
+    compile_error<"{0} has a stream inside a container; make it a field of the actor, or use one actor per stream",
+                  Place>();
+  if constexpr (IsHosted<T> && (Container<Seen> || ...))
+    compile_error<
+        "{0} has a Hosted inside a container or a saved form; use one actor for each object, or host one class that "
+        "contains them all",
+        Place>();
+
   constexpr StateFault own = own_fault<T>();
   if constexpr (is_one_of<T, Seen...>) {
     return true;
   } else if constexpr (own != StateFault::none) {
-    return explain<T, own>();
+    compile_error<"{0} {1}", Place, FaultSubject<own>>();
+    return false;
   } else {
     constexpr auto parts = parts_of<T>();
-    return check_parts<T, T, Seen...>(parts, std::make_index_sequence<parts.size>{});
+    return check_parts<Root, Place, T, Seen...>(parts, std::make_index_sequence<parts.size>{});
   }
 }
 
@@ -433,13 +468,13 @@ consteval bool check_part() {
 /// Fails to compile, with an explanation, unless T is valid actor state.
 template <class T>
 consteval bool check_state() {
-  return detail::check_part<T, 0, T>();
+  return detail::check_part<T, detail::TypeSubject<T>, T>();
 }
 
 /// Fails to compile unless a container can hold T.
 template <class T>
 consteval bool check_element() {
-  detail::check_part<T, 0, T>();
+  detail::check_part<T, detail::TypeSubject<T>, T>();
   return true;  // check_part() has already reported any fault, so avoid a second error in the caller.
 }
 

@@ -10,6 +10,7 @@
 #include <string_view>
 #include <utility>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/named_fields.hpp"
 #include "lockstep/query.hpp"
@@ -97,6 +98,13 @@ consteval EventType event_type() {
   return result;
 }
 
+template <class A, class E, bool is_filtered>
+consteval bool check_filter() {
+  if constexpr (is_filtered && !ChecksRead<A, E>)
+    compile_error<"{0}::may_read() covers only some event types of a stream; add an overload for {1}", A, E>();
+  return true;
+}
+
 template <class A, class S>
 struct EventTable;
 template <class A, bool is_held, std::uint32_t bytes, class... Events>
@@ -104,8 +112,7 @@ struct EventTable<A, BasicStream<is_held, bytes, Events...>> {
   static constexpr EventType value[] = {event_type<A, Events>()...};
   static constexpr bool is_filtered = (ChecksRead<A, Events> || ...);
   static constexpr bool is_misdeclared = (MisdeclaresRead<A, Events> || ...);
-  static_assert(!is_filtered || (ChecksRead<A, Events> && ...),
-                "lockstep: may_read() covers only some event types of a stream; add an overload for each of them");
+  static_assert((check_filter<A, Events, is_filtered>() && ...));
 };
 
 template <class A>
@@ -175,17 +182,24 @@ struct StreamTable {
     StreamSearch<A>{streams.data()}.run();
     return streams;
   }();
-  static_assert(have_distinct_ids(value),
-                "lockstep: two streams of an actor have the same name or name hash; rename one");
-  static_assert(std::cmp_equal(std::ranges::count_if(value, &StreamType::is_public), public_streams_of<A>().count),
-                "lockstep: PublicStreams lists a name twice, or a name that is not a stream field of the actor");
-  static_assert(all.capacity_bytes <= arena_bytes / 2,
-                "lockstep: an actor's streams exceed half of its arena; raise `static constexpr std::uint64_t "
-                "arena_bytes`, which is 16 MiB by default");
-  static_assert(
-      all.count == 0 || ((all.is_checked || !Declares_may_read<A>) && !all.is_misdeclared),
-      "lockstep: may_read() would never be called; declare it as public `bool may_read(std::string_view "
-      "stream, const lockstep::Query&) const` or `bool may_read(const Event&, const lockstep::Query&) const`");
+
+  static consteval void check() {
+    if constexpr (!have_distinct_ids(value))
+      compile_error<"two streams of {0} have the same name or name hash; rename one", A>();
+    if constexpr (std::cmp_not_equal(std::ranges::count_if(value, &StreamType::is_public),
+                                     public_streams_of<A>().count))
+      compile_error<"{0}::PublicStreams lists a name twice, or a name that is not a stream field of the actor", A>();
+    if constexpr (all.capacity_bytes > arena_bytes / 2)
+      compile_error<
+          "the streams of {0} exceed half of its arena; raise `static constexpr std::uint64_t arena_bytes`, which is "
+          "16 MiB by default",
+          A>();
+    if constexpr (all.count != 0 && ((!all.is_checked && Declares_may_read<A>) || all.is_misdeclared))
+      compile_error<
+          "{0}::may_read() would never be called; declare it as public `bool may_read(std::string_view stream, const "
+          "lockstep::Query&) const` or `bool may_read(const Event&, const lockstep::Query&) const`",
+          A>();
+  }
 };
 
 }  // namespace detail

@@ -10,6 +10,7 @@
 #include <span>
 #include <vector>
 
+#include "lockstep/detail/compile_error.hpp"
 #include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/key.hpp"
@@ -58,7 +59,7 @@ inline constexpr bool is_cursor_type<Cursor<K>> = true;
 /// Returns use(key), where `key` takes over the bytes `stored`.
 template <class M>
 auto with_stored_key(std::string_view stored, const auto& use) {
-  using K = std::remove_cvref_t<typename M::Key>;
+  using K = std::remove_cvref_t<KeyArg<typename M::key_type>>;
   if constexpr (std::is_same_v<K, std::string_view>) {
     return use(stored);
   } else {
@@ -78,8 +79,9 @@ std::byte* insert_stored_key(std::byte* map, std::string_view stored) {
 
 template <class T>
 bool has_stored_key(const std::byte* row, std::string_view stored) {
-  return with_stored_key<T>(stored, [row](typename T::Key key) {
-    const typename T::Key own = T::key_of(*std::launder(reinterpret_cast<const typename T::Row*>(row)));
+  using Key = KeyArg<typename T::key_type>;
+  return with_stored_key<T>(stored, [row](Key key) {
+    const Key own = T::key_of(*std::launder(reinterpret_cast<const typename T::Row*>(row)));
     return !is_less_key(key, own) && !is_less_key(own, key);
   });
 }
@@ -123,10 +125,11 @@ LOCKSTEP_DECLARES(Renames);
 template <class T, std::uint32_t After = 0>
 void add_overloaded_hooks(TypeCode& code) {
   constexpr auto release = next_hook<T>(After, std::make_integer_sequence<std::uint32_t, max_overloaded_release>{});
-  static_assert(
-      release != 0 || After != 0 || !requires { &T::migrate; },
-      "lockstep: a state struct has a function named migrate that is not a hook; declare it as public `void "
-      "migrate(lockstep::From<RELEASE>, lockstep::StateView old)`, or rename it");
+  if constexpr (release == 0 && After == 0 && requires { &T::migrate; })
+    compile_error<
+        "{0}::migrate() is not a hook; declare it as public `void migrate(lockstep::From<RELEASE>, lockstep::StateView "
+        "old)`, or rename it",
+        T>();
   if constexpr (release != 0) {
     code.hooks.push_back({release, run_hook<T, release>});
     add_overloaded_hooks<T, release>(code);
@@ -151,9 +154,10 @@ void fill_type_code(TypeCode& code) {
       clear_padding_of(*object);
     };
     code.is_cursor = is_cursor_type<T>;
-    static_assert((requires { typename T::Retires; } || !Declares_Retires<T>) && (requires {
-                    typename T::Renames;
-                  } || !Declares_Renames<T>), "lockstep: Retires or Renames would be ignored; make it public");
+    if constexpr (!requires { typename T::Retires; } && Declares_Retires<T>)
+      compile_error<"{0}::Retires would be ignored; make it public", T>();
+    if constexpr (!requires { typename T::Renames; } && Declares_Renames<T>)
+      compile_error<"{0}::Renames would be ignored; make it public", T>();
     if constexpr (requires { typename T::Retires; }) code.retires = T::Retires::names;
     if constexpr (requires { typename T::Renames; }) code.renames = T::Renames::names;
     if constexpr (requires { single_hook(&T::migrate); }) {

@@ -75,6 +75,7 @@ class AsyncClient {
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(send);
   /// Queues a query of the connected member's local state. A follower may lag, without bound if it is partitioned.
   template <Message M, class Actor, class Key, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor, Key> to, const Args&... fields) {
@@ -85,6 +86,7 @@ class AsyncClient {
   [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(query_stale);
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
   [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,
                                                          std::uint32_t message_type, std::span<const std::byte> payload,
@@ -120,6 +122,7 @@ class AsyncClient {
   [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return watch<M>(actor, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(watch);
   /// Like watch(), for an already encoded query. `message_type` is its message_id.
   [[nodiscard]] ClientResult<std::uint64_t> watch_encoded(const Address& actor, std::uint32_t message_type,
                                                           std::span<const std::byte> payload);

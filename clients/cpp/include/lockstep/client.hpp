@@ -58,6 +58,7 @@ class Client {
   [[nodiscard]] ClientResult<Reply> request(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return request<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(request);
 
   /// Queries the connected member's local state. A follower may lag, without bound if it is partitioned. On a
   /// standalone node this is equivalent to request().
@@ -69,6 +70,7 @@ class Client {
   [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(query_stale);
 
   /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
   template <Message M, class Actor, class Key, class... Args>
@@ -79,6 +81,7 @@ class Client {
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(send);
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
   [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,
                                                          std::uint32_t message_type, std::span<const std::byte> payload,
@@ -119,6 +122,7 @@ class Client {
   [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Fields<M>& named) {
     return wait_for_start(async_.watch<M>(actor, named));
   }
+  LOCKSTEP_EXPLAIN_NAMED_FIELDS(watch);
   [[nodiscard]] ClientResult<std::uint64_t> watch_encoded(const Address& actor, std::uint32_t message_type,
                                                           std::span<const std::byte> payload) {
     return wait_for_start(async_.watch_encoded(actor, message_type, payload));

@@ -22,7 +22,8 @@ using Duration = std::chrono::nanoseconds;
 /// and for a time that Time cannot hold.
 [[nodiscard]] std::optional<Time> parse_time(std::string_view text);
 
-/// Returns text such as "PT1H30M" (RFC 3339, appendix A). As in ISO 8601, it can have a sign and a fraction: "-PT0.25S".
+/// Returns text such as "PT1H30M" (RFC 3339, appendix A). As in ISO 8601, it can have a sign and a fraction:
+/// "-PT0.25S".
 [[nodiscard]] std::string format_duration(Duration duration);
 /// Parses such text, which may also have weeks and days of 24 hours. Never rounds. Returns nullopt for invalid text,
 /// for months and years, and for a duration that Duration cannot hold.

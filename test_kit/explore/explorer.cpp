@@ -536,7 +536,7 @@ class Search {
   Corpus corpus_;
   std::uint64_t next_renewal_ = min_renewal_interval;  // In runs.
   std::uint64_t checks_ = 0;
-  std::set<std::uint32_t> checked_branches_;  // By Feature::id.
+  std::set<std::uint32_t> checked_branches_;        // By Feature::id.
   std::pair<std::ptrdiff_t, std::size_t> breadth_;  // That of Report::scenario. See keep_if_broadest().
 };
 

@@ -361,4 +361,45 @@ TEST_CASE("the second run fills all local variables of an unoptimised handler" *
 }
 #endif
 
+struct Counter {
+  struct Saved {
+    std::uint64_t count = 0;
+  };
+  struct Increment {
+    std::uint64_t step = 1;
+  };
+  using Changes = lockstep::Changes<Increment>;
+
+  explicit Counter(const Saved& saved) : count(saved.count) {}
+  void save(Saved& saved) const { saved.count = count; }
+  std::uint64_t apply(const Increment& change) { return count += change.step; }
+
+  std::uint64_t count;
+};
+
+struct Host {
+  static constexpr auto name = "host";
+  using Accepts = lockstep::Accepts<Do>;
+
+  Ring<Item> ring;
+  Vector<Item> vector;
+  Hosted<Counter> counter;
+
+  void on(const Do&, Context& cx) {
+    ring.push_back({1, 2, 3});
+    ring.pop_front();
+    vector.push_back({1, 2, 3});
+    vector.pop_back();
+
+    counter.assign(Counter::Saved{7});
+    cx.reply<Done>(0U, counter.apply(cx, Counter::Increment{}), 0U);
+  }
+};
+
+TEST_CASE("a handler may replace a hosted object after it has erased elements with padding") {
+  TestKit<Host> kit;
+  kit.send<Do>(ref<Host>(1), 0U, 0U, 0U, "");
+  kit.expect<Done>([](const Done& m) { CHECK(m.a() == 8); });
+}
+
 }  // namespace lockstep::invalidation_test

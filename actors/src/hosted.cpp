@@ -9,6 +9,7 @@
 #include <new>
 #include <utility>
 
+#include "actors/src/memory/quarantine.hpp"
 #include "actors/src/trap_landing.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/actor_header.hpp"
@@ -319,7 +320,10 @@ LiveObject& LiveObjects::current(const HostedType& type, const std::byte* field)
 
 void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   if (Arena::current().owner().objects == nullptr) return;
-  Arena::current().clear_noted_padding();  // The constructor must read the same bytes as in a later rebuild.
+
+  // The constructor must read the same bytes as in a later rebuild. In a quarantine, the noted ranges may have moved.
+  if (Quarantine::of(Arena::current()) == nullptr) Arena::current().clear_noted_padding();
+
   LiveObject& live = use(type, field);
   try {
     live.construct(field);

@@ -53,8 +53,8 @@ struct Payments {
     if (!is_worker(cx.principal())) return cx.refuse<Rejected>(Reason::NotWorker);
     if (status(m.order()) == Status::Pending) orders[m.order()] = m.approved() ? Status::Paid : Status::Declined;
     release_settled();
-    evict_settled();
     cx.reply<Payment>(m.order(), status(m.order()));
+    evict_settled();
   }
 
   void on(const GetPayment& m, lockstep::Query& q) const { q.reply<Payment>(m.order(), status(m.order())); }

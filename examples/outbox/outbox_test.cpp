@@ -18,7 +18,7 @@ TEST_CASE("the shop evicts its lowest settled orders, and never charges one agai
   };
   const auto settle = [&](std::uint64_t order) {
     kit.send<Settle>(payments, order, true);
-    kit.expect<Payment>();
+    kit.expect<Payment>([](const Payment& payment) { return payment.status() == Status::Paid; });
   };
   const auto status = [&](std::uint64_t order) {
     Status found = Status::Unknown;

@@ -341,14 +341,15 @@ void from_json(const Call& call) {
 }
 
 int compare_text(std::string_view left, std::string_view right) {
-  // "P1D" may be a product's code, so it is a duration only beside one that lockstep may have printed.
-  const auto is_like_duration = [](std::string_view text) { return text.starts_with("PT") || text.starts_with("-PT"); };
-  const bool may_be_code = left.starts_with('P') || right.starts_with('P');
-  if (may_be_code && !is_like_duration(left) && !is_like_duration(right)) return left.compare(right);
-
   const std::optional<std::string> left_key = time_sort_key(left);
   const std::optional<std::string> right_key = time_sort_key(right);
   return (left_key ? std::string_view(*left_key) : left).compare(right_key ? std::string_view(*right_key) : right);
+}
+
+/// A duration with days has no sort key, so its comparison with another duration would be wrong.
+void reject_days(std::string_view text, std::string_view other) {
+  if (detail::parse_duration_ns(text) && !time_sort_key(text) && time_sort_key(other))
+    throw QueryError(fmt::format("the duration '{}' has days; write it in hours, as in 'PT48H'", text));
 }
 
 /// Returns a negative number, 0 or a positive number. SQLite itself would order any text after all numbers.
@@ -357,6 +358,9 @@ void compare(const Call& call) {
   const auto left = stored_in(call[0]);
   const auto right = stored_in(call[1]);
   if (!left && !right) {
+    reject_days(text_of(call[0]), text_of(call[1]));
+    reject_days(text_of(call[1]), text_of(call[0]));
+
     const int by_type = sqlite3_value_type(call[0]) - sqlite3_value_type(call[1]);
     const int order = by_type != 0 ? by_type : compare_text(plain_text(text_of(call[0])), plain_text(text_of(call[1])));
     return sqlite3_result_int(call.context, order);
@@ -1211,6 +1215,9 @@ std::optional<std::string> time_sort_key(std::string_view text) {
   const bool may_be_time = text.size() >= 20 && text[4] == '-';
   if (const auto time_ns = may_be_time ? detail::parse_time_ns(text) : std::nullopt)
     return detail::format_time_ns(*time_ns, /*has_fraction=*/true);
+
+  // lockstep prints no days, and "P1D" may be a product's code.
+  if (!text.starts_with("PT") && !text.starts_with("-PT")) return std::nullopt;
 
   const std::optional<Int128> duration_ns = detail::parse_duration_ns(text);
   if (!duration_ns) return std::nullopt;

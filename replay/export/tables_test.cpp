@@ -343,11 +343,12 @@ TEST_CASE("a query shows times and durations as text, and compares them by value
       {"key from Diary_meetings where value = 'PT600S'", "2026-01-07T12:00:00.000000000Z"},
       {"value from Diary_meetings where key = '2026-01-07T14:00:00+01:00'", "-PT2H"},
       {"count(*) from Diary_meetings where key > '2026-01-07T12:00:00Z'", "2"},
-      {"count(*) from Diary_meetings where value < 'P1D'", "3"},
+      {"count(*) from Diary_meetings where value < 'PT24H'", "3"},
       {"'P1W' <> 'P7D' and 'P1D' between 'P0' and 'P9'", "1"},
       {"max(value) from Diary_meetings where value > 'PT5S'", "PT10M"},
   };
   for (const auto& [text, rows] : cases) CHECK(must(state.query(fmt::format("select {}", text))) == rows);
+  check_error(state.query("select * from Diary_meetings where value < 'P1D'"), ErrorCode::usage, "write it in hours");
 }
 
 TEST_CASE("a subquery finds a row by its key through an index") {

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <cstring>
 
 #include "base/log.hpp"
 #include "base/text.hpp"
@@ -54,6 +55,14 @@ std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
     fillers.emplace_back(HostHandle(executor->host()), garbage_byte);
   return fillers;
 }
+
+/// Removes that garbage when it ends. The first run of the next test would otherwise find the same values.
+struct StackCleaner {
+  [[gnu::noinline, gnu::no_sanitize_address]] ~StackCleaner() {
+    char unused[128U << 10U];
+    ::explicit_bzero(unused, sizeof unused);
+  }
+};
 
 std::deque<QuarantineObserver> quarantine_handlers(InlineReplayer& replayer) {
   std::deque<QuarantineObserver> observers;
@@ -467,6 +476,8 @@ std::string Simulation::find_untracked_write() {
 std::string Simulation::compare_with_rerun() {
   // The second run has no checkers, so an untracked write would not be reverted and could crash it.
   if (has_unsafe_handler_) return "";
+
+  const StackCleaner cleaner;
   const auto again = start({.executors = replay_executors(application_)});
   const auto evictors = evict_often(*again);
   const auto quarantines = has_address_sanitizer() ? std::deque<QuarantineObserver>() : quarantine_handlers(*again);

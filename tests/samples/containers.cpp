@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <vector>
+#include <array>
 
 #include "samples_generated.h"
 
@@ -79,6 +80,12 @@ void compute_tax() {
   using Money = lockstep::Fixed<2>;
   const Money total = *Money::parse("19.99") * 3;
   const Money tax = total.times(lockstep::Fixed<4>::of_units(725), lockstep::Rounding::half_even);  // 7.25%.
+}
+
+void share_money() {
+  using Money = lockstep::Fixed<2>;
+  const Money refund = Money::of(120).times_ratio(11, 30, lockstep::Rounding::floor);  // 44.00.
+  const std::vector<Money> parts = Money::of(1).split(std::array{1, 1, 1});            // 0.34, 0.33 and 0.33.
 }
 
 struct Savings {

@@ -4,8 +4,8 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <deque>
 #include <cstring>
+#include <deque>
 
 #include "base/log.hpp"
 #include "base/text.hpp"

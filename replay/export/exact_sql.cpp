@@ -340,16 +340,16 @@ void from_json(const Call& call) {
   call.set_result(number->stored());
 }
 
-int compare_text(std::string_view left, std::string_view right) {
+/// A duration with days has no sort key, so its comparison with another duration sets `problem`.
+int compare_text(std::string_view left, std::string_view right, std::string& problem) {
   const std::optional<std::string> left_key = time_sort_key(left);
   const std::optional<std::string> right_key = time_sort_key(right);
-  return (left_key ? std::string_view(*left_key) : left).compare(right_key ? std::string_view(*right_key) : right);
-}
+  if (!left_key && !right_key) return left.compare(right);
 
-/// A duration with days has no sort key, so its comparison with another duration would be wrong.
-void reject_days(std::string_view text, std::string_view other) {
-  if (detail::parse_duration_ns(text) && !time_sort_key(text) && time_sort_key(other))
-    throw QueryError(fmt::format("the duration '{}' has days; write it in hours, as in 'PT48H'", text));
+  if (const std::string_view other = left_key ? right : left;
+      !(left_key && right_key) && detail::parse_duration_ns(other))
+    problem = fmt::format("the duration '{}' has days; write it in hours, as in 'PT48H'", other);
+  return (left_key ? std::string_view(*left_key) : left).compare(right_key ? std::string_view(*right_key) : right);
 }
 
 /// Returns a negative number, 0 or a positive number. SQLite itself would order any text after all numbers.
@@ -358,11 +358,11 @@ void compare(const Call& call) {
   const auto left = stored_in(call[0]);
   const auto right = stored_in(call[1]);
   if (!left && !right) {
-    reject_days(text_of(call[0]), text_of(call[1]));
-    reject_days(text_of(call[1]), text_of(call[0]));
-
+    std::string problem;
     const int by_type = sqlite3_value_type(call[0]) - sqlite3_value_type(call[1]);
-    const int order = by_type != 0 ? by_type : compare_text(plain_text(text_of(call[0])), plain_text(text_of(call[1])));
+    const int order =
+        by_type != 0 ? by_type : compare_text(plain_text(text_of(call[0])), plain_text(text_of(call[1])), problem);
+    if (!problem.empty()) throw QueryError(problem);
     return sqlite3_result_int(call.context, order);
   }
   const std::string converted = left && right ? "" : number_in(call[left ? 1 : 0]).stored();
@@ -474,7 +474,8 @@ int collate(void* problem, int left_bytes, const void* left_data, int right_byte
   if (left_number && right_number) return left_number->compare(*right_number);
   if (!left_number && !right_number) {
     const bool has_numbers = left.contains(prefix_in_json) || right.contains(prefix_in_json);
-    return has_numbers ? plain_text(left).compare(plain_text(right)) : compare_text(left, right);
+    if (has_numbers) return plain_text(left).compare(plain_text(right));
+    return compare_text(left, right, *static_cast<std::string*>(problem));
   }
   // The user has probably mistaken the type of one side.
   std::string text = plain_text(left_number ? right : left);

@@ -4,8 +4,8 @@
 #include <lockstep/actor.hpp>
 
 #include <algorithm>
-#include <vector>
 #include <array>
+#include <vector>
 
 #include "samples_generated.h"
 

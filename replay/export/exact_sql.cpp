@@ -1213,9 +1213,11 @@ bool spells_number(std::string text) {
 }
 
 std::optional<std::string> time_sort_key(std::string_view text) {
-  const bool may_be_time = text.size() >= 20 && text[4] == '-';
-  if (const auto time_ns = may_be_time ? detail::parse_time_ns(text) : std::nullopt)
-    return detail::format_time_ns(*time_ns, /*has_fraction=*/true);
+  if (text.size() >= 19 && text[4] == '-') {
+    std::optional<Int128> time_ns = detail::parse_time_ns(text);
+    if (!time_ns) time_ns = detail::parse_time_ns(std::string(text) + 'Z');  // SQLite's datetime() omits the zone.
+    return time_ns ? detail::format_time_ns(*time_ns, /*has_fraction=*/true) : std::nullopt;
+  }
 
   // lockstep prints no days, and "P1D" may be a product's code.
   if (!text.starts_with("PT") && !text.starts_with("-PT")) return std::nullopt;

@@ -345,6 +345,7 @@ TEST_CASE("a query shows times and durations as text, and compares them by value
       {"count(*) from Diary_meetings where key > '2026-01-07T12:00:00Z'", "2"},
       {"count(*) from Diary_meetings where value < 'PT24H'", "3"},
       {"'P1W' <> 'P7D' and 'P1D' between 'P0' and 'P9'", "1"},
+      {"count(*) from Diary_meetings where key > datetime('2026-01-07', '+750 minutes')", "1"},
       {"max(value) from Diary_meetings where value > 'PT5S'", "PT10M"},
   };
   for (const auto& [text, rows] : cases) CHECK(must(state.query(fmt::format("select {}", text))) == rows);

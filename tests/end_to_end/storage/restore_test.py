@@ -15,7 +15,7 @@ import lockstep as client_package
 from backups import BackupRun, back_up, end_of, start_restored_cluster
 from cluster import Cluster
 from ledger_cluster import Ledger, OldClient
-from node import Redis, capture, run
+from node import Redis, capture, run, wait_until
 from poison_node import crash_twice, poison_total, serve as serve_poison
 from programs import bank, ledgers, lockstep, matching_engine, poison, root
 from support import cluster_settings, contents, fails, journal_records, load, run_json, send_request, serve
@@ -296,6 +296,7 @@ def test_guide():
         for command, expected in commands:
             if " backup" in command:
                 backup.wait_for_seq(end_of(lockstep, "data")["seq"])
+                wait_until("the executable is stored", lambda: "has its executable" in run(lockstep, "info", "backup"))
                 shift = sql("select seq - 8 from requests where fields like '%9000%'", "--requests", "--data", "data")[
                     0
                 ][0]

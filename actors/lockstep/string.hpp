@@ -9,6 +9,7 @@
 ///     name = message.name();
 ///     if (name.view().starts_with("eu-")) ...
 
+#include <bit>
 #include <compare>
 #include <concepts>
 #include <string_view>
@@ -43,9 +44,7 @@ class alignas(8) String {
   [[nodiscard]] String clone() const { return String(view()); }
 
   /// Returns the bytes, without a terminating zero. Modifying or moving the string invalidates the result.
-  [[nodiscard, gnu::no_stack_protector]] std::string_view view() const {
-    return {detail::invalidatable(chars(), size_), size_};
-  }
+  [[nodiscard]] std::string_view view() const { return {detail::invalidatable(chars(), size_), size_}; }
   operator std::string_view() const { return view(); }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -111,11 +110,7 @@ class alignas(8) String {
   };
   static_assert(sizeof(Block) == inline_bytes);
 
-  [[nodiscard]] Block block() const {
-    Block block;
-    std::memcpy(&block, bytes_, sizeof block);
-    return block;
-  }
+  [[nodiscard, gnu::always_inline]] Block block() const { return std::bit_cast<Block>(bytes_); }
   [[nodiscard]] std::size_t capacity() const { return size_ > inline_bytes ? block().capacity_bytes : inline_bytes; }
   [[nodiscard, gnu::always_inline]] char* chars() {
     return size_ > inline_bytes ? detail::block_at<char>(block().ref) : bytes_;

@@ -360,6 +360,16 @@ CASES = {
         r"an apply\(\) returns nothing.* checksum\(\) .*generated IDs",
         hosted("std::uint64_t checksum() const;").replace("void apply(const Step&)", "int apply(const Step&)"),
     ),
+    "hosted_with_only_an_error": (
+        r"an apply\(\) returns nothing",
+        hosted("std::uint64_t checksum() const;").replace("void apply", "std::expected<void, int> apply"),
+    ),
+    "decimal_times_double": ("would drop the fraction", "auto share = Fixed<2>::of(1) * «1.5|2»;"),
+    "decimal_of_double": ("would drop the fraction", "auto price = Fixed<2>::of(«19.99|19»);"),
+    "ratio_of_doubles": (
+        "would drop the fraction",
+        "auto share = Fixed<2>::of(1).times_ratio(«1.0835|1», 1, Rounding::floor);",
+    ),
     "hosted_pointer_result": (
         "cannot be hashed",
         hosted("std::uint64_t checksum() const;").replace("void apply", "int* apply"),

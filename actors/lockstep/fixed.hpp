@@ -42,7 +42,7 @@ enum class Rounding : std::uint8_t {
 namespace detail {
 
 [[noreturn, gnu::cold, gnu::noinline]] inline void throw_overflow() {
-  throw std::overflow_error("lockstep::Fixed: the result does not fit into 64 bits");
+  throw std::overflow_error("lockstep::Fixed: the result or an operand does not fit into 64 bits");
 }
 
 [[nodiscard]] constexpr std::int64_t power_of_ten(unsigned digits) {
@@ -55,6 +55,22 @@ namespace detail {
   if (value > INT64_MAX || value < INT64_MIN) throw_overflow();
   return static_cast<std::int64_t>(value);
 }
+
+/// A parameter that takes an integer of any type, and never changes its value.
+struct WholeNumber {
+  template <std::convertible_to<std::int64_t> Number>
+  constexpr WholeNumber(Number number) : value(static_cast<std::int64_t>(number)) {
+    static_assert(!std::floating_point<Number>,
+                  "lockstep: Fixed would drop the fraction of this floating-point number; pass an integer, or pass a "
+                  "Fixed to times(), divided_by() or times_ratio()");
+    if constexpr (std::is_unsigned_v<Number> || sizeof(Number) > sizeof(value)) {
+      const bool has_changed = static_cast<Number>(value) != number || (value < 0 && number > Number{});
+      if (has_changed) throw_overflow();
+    }
+  }
+
+  std::int64_t value;
+};
 
 /// Returns the rounded quotient. `denominator` must not be zero.
 [[nodiscard]] constexpr Int128 divide(Int128 numerator, Int128 denominator, Rounding rounding) {
@@ -161,9 +177,11 @@ class Fixed {
   constexpr Fixed(Field field) : units_(static_cast<std::int64_t>(field)) {}
   constexpr operator Field() const { return static_cast<Field>(units_); }
   /// Takes a count of 10^-Digits units: `Fixed<2>::of_units(1999)` is 19.99.
-  [[nodiscard]] static constexpr Fixed of_units(std::int64_t units) { return Fixed(units); }
+  [[nodiscard]] static constexpr Fixed of_units(detail::WholeNumber units) { return Fixed(units.value); }
   /// Takes a whole number: `Fixed<2>::of(19)` is 19.00. Throws std::overflow_error if it does not fit.
-  [[nodiscard]] static constexpr Fixed of(std::int64_t whole) { return Fixed(detail::narrow(Int128{whole} * one)); }
+  [[nodiscard]] static constexpr Fixed of(detail::WholeNumber whole) {
+    return Fixed(detail::narrow(Int128{whole.value} * one));
+  }
   /// Converts from another precision.
   template <unsigned Other>
   [[nodiscard]] static constexpr Fixed of(Fixed<Other> other, Rounding rounding) {
@@ -195,15 +213,15 @@ class Fixed {
   }
   friend constexpr Fixed operator-(Fixed a) { return Fixed() - a; }
   /// Multiplies exactly by an integer.
-  friend constexpr Fixed operator*(Fixed a, std::int64_t times) {
+  friend constexpr Fixed operator*(Fixed a, detail::WholeNumber times) {
     std::int64_t product = 0;
-    if (__builtin_mul_overflow(a.units_, times, &product)) detail::throw_overflow();
+    if (__builtin_mul_overflow(a.units_, times.value, &product)) detail::throw_overflow();
     return Fixed(product);
   }
-  friend constexpr Fixed operator*(std::int64_t times, Fixed a) { return a * times; }
+  friend constexpr Fixed operator*(detail::WholeNumber times, Fixed a) { return a * times; }
   constexpr Fixed& operator+=(Fixed b) { return *this = *this + b; }
   constexpr Fixed& operator-=(Fixed b) { return *this = *this - b; }
-  constexpr Fixed& operator*=(std::int64_t times) { return *this = *this * times; }
+  constexpr Fixed& operator*=(detail::WholeNumber times) { return *this = *this * times; }
 
   /// times() and divided_by() round the exact result to `Digits` decimal places.
   template <unsigned Other>
@@ -216,7 +234,7 @@ class Fixed {
     return Fixed(detail::multiply_and_divide(units_, Fixed<Other>::one, 1, divisor.units(), rounding));
   }
   /// Divides by a whole number, with the same rounding and exceptions.
-  [[nodiscard]] constexpr Fixed divided_by(std::int64_t divisor, Rounding rounding) const {
+  [[nodiscard]] constexpr Fixed divided_by(detail::WholeNumber divisor, Rounding rounding) const {
     return divided_by(Fixed<0>::of_units(divisor), rounding);
   }
 
@@ -230,8 +248,9 @@ class Fixed {
     return Fixed(detail::multiply_and_divide(units_, numerator.units(), scale, divisor, rounding));
   }
   /// Takes a ratio of whole numbers.
-  [[nodiscard]] constexpr Fixed times_ratio(std::int64_t numerator, std::int64_t denominator, Rounding rounding) const {
-    return Fixed(detail::multiply_and_divide(units_, numerator, 1, denominator, rounding));
+  [[nodiscard]] constexpr Fixed times_ratio(detail::WholeNumber numerator, detail::WholeNumber denominator,
+                                            Rounding rounding) const {
+    return Fixed(detail::multiply_and_divide(units_, numerator.value, 1, denominator.value, rounding));
   }
 
   /// Returns one part for each of `weights`, which are integers or values of a Fixed. The parts add up to this value,

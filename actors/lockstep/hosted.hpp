@@ -100,6 +100,13 @@ std::uint64_t checksum_of(const T& object, [[maybe_unused]] const Returned& resu
 template <class T, class C>
 using ResultOf = decltype(std::declval<T&>().apply(std::declval<const C&>()));
 
+template <class T>
+concept Valueless = std::is_void_v<T> || std::is_empty_v<std::remove_cvref_t<T>>;
+
+/// A result that has no value if the change succeeds, such as `std::expected<void, Error>`.
+template <class T>
+concept EmptyResult = Valueless<T> || (OptionalResult<T> && Valueless<decltype(*std::declval<T>())>);
+
 template <class T, class C>
 std::uint64_t repeat_change(void* erased, const std::byte* change) {
   T& object = *static_cast<T*>(erased);
@@ -157,7 +164,7 @@ consteval ChangeType change_type() {
     static_assert(HashableResult<ResultOf<T, C>> || HasChecksum<T>,
                   "lockstep: the result of apply() has a pointer or a class with private fields, so it cannot be "
                   "hashed; return plain values, or add a public `std::uint64_t checksum() const` that covers it");
-    static_assert(!std::is_void_v<ResultOf<T, C>> || HasChecksum<T> || Declares_checksum<T>,
+    static_assert(!EmptyResult<ResultOf<T, C>> || HasChecksum<T> || Declares_checksum<T>,
                   "lockstep: an apply() returns nothing, so a rebuild that differs would go unnoticed; add a public "
                   "`std::uint64_t checksum() const` that covers what apply() changes, including generated IDs");
     type.apply = repeat_change<T, C>;

@@ -4,8 +4,10 @@
 #include <doctest/doctest.h>
 
 #include <array>
+#include <functional>
 #include <numeric>
 #include <random>
+#include <set>
 #include <vector>
 
 namespace lockstep::fixed_test {
@@ -63,6 +65,39 @@ TEST_SUITE("fixed") {
     CHECK_THROWS_AS((void)most.times_ratio(3, 2, Rounding::floor), std::overflow_error);
     CHECK_THROWS_AS((void)most.times_ratio(most, Fixed<18>::of(9), Rounding::floor), std::overflow_error);
     CHECK_THROWS_AS((void)most.times_ratio(1, 0, Rounding::floor), std::domain_error);
+  }
+
+  TEST_CASE("an integer operand of any type keeps its value, or is an overflow") {
+    const auto results_for = [](auto number) {
+      const Money cent = Money::of_units(1);
+      const std::function<Money()> operations[] = {
+          [&] { return Money::of_units(number); },
+          [&] { return cent * number; },
+          [&] { return number * cent; },
+          [&] { return Money(cent) *= number; },
+          [&] { return cent.times_ratio(number, 1, Rounding::floor); },
+          [&] { return cent.times_ratio(49, number, Rounding::floor); },
+          [&] { return Money::of_units(49).divided_by(number, Rounding::floor); },
+          [&] { return Money::of(number).divided_by(100, Rounding::floor); }};
+
+      std::set<std::string> results;
+      for (const auto& operation : operations) {
+        try {
+          results.insert(operation().to_string());
+        } catch (const std::overflow_error&) {
+          results.insert("overflow");
+        }
+      }
+      return results;
+    };
+    using Results = std::set<std::string>;
+
+    CHECK(results_for(std::uint8_t{7}) == Results{"0.07"});
+    CHECK(results_for(std::uint64_t{7}) == Results{"0.07"});
+    CHECK(results_for(Int128{-7}) == Results{"-0.07"});
+    CHECK(results_for(UINT64_MAX) == Results{"overflow"});
+    CHECK(results_for(Int128{UINT64_MAX} + 8) == Results{"overflow"});
+    CHECK(results_for(~UInt128{0}) == Results{"overflow"});
   }
 
   TEST_CASE("the spare units of a split go to the largest remainders") {

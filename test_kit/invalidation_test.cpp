@@ -4,6 +4,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
 #include <cstdint>
 #include <cstdio>
@@ -85,6 +86,8 @@ struct Mistake {
   [](Store& s, [[maybe_unused]] Context& cx) -> std::uint64_t { const auto& stale = reference; __VA_ARGS__; return stale; }, __LINE__
 #define VIEW(text, ...) \
   [](Store& s, Context&) -> std::uint64_t { const char* const stale = (text).view().data(); __VA_ARGS__; return static_cast<std::uint8_t>(*stale); }, __LINE__
+#define ITERATE(position, ...) \
+  [](Store& s, Context&) -> std::uint64_t { auto stale = position; __VA_ARGS__; return stale->cents; }, __LINE__
 const Mistake mistakes[] = {
     {"Map erase", false, READ(s.map.at(1).cents, s.map.erase(1))},
     {"Map reuse", false, READ(s.map.at(1).cents, s.map.erase(1); s.map[9] = {9, 9})},
@@ -102,6 +105,13 @@ const Mistake mistakes[] = {
     {"Vector pop_back", false, READ(s.vector.back().cents, s.vector[0].id = 5; s.vector.pop_back())},
     {"Vector clear", false, READ(s.vector[0].cents, s.vector.clear(); s.vector.resize(4))},
     {"Vector insert", true, READ(s.vector[1].cents, s.vector.insert(1, {9, 9}))},
+    {"Vector search", true, READ(std::ranges::find(s.vector, 2U, &Item::id)->cents, s.vector.erase(1))},
+    {"Vector search and reuse", true, READ(std::ranges::find(s.vector, 2U, &Item::id)->cents, s.vector.erase(1); s.vector.push_back({9, 9}))},
+    {"Vector iterator", true, ITERATE(s.vector.begin() + 1, s.vector.erase(stale))},
+    {"Vector iterator in a loop", true, ITERATE(s.vector.begin(), s.vector.erase(stale); ++stale)},
+    {"Vector iterator after an insert", true, ITERATE(s.vector.begin() + 1, s.vector.insert(0, {9, 9}))},
+    {"Vector iterator after clear", true, ITERATE(s.vector.begin(), s.vector.clear(); s.vector.resize(4))},
+    {"Ring iterator", true, ITERATE(s.ring.begin(), s.ring.pop_front(); s.ring.push_front({9, 9}))},
     {"Ring growth", false, READ(s.ring[0].cents, for (int i = 0; i != 9; ++i) s.ring.push_back({}))},
     {"Ring reuse", false, READ(s.ring[0].cents, s.ring.pop_front(); s.ring.push_front({9, 9}))},
     {"Ring pop_back", false, READ(s.ring.back().cents, s.ring.pop_back())},
@@ -116,6 +126,7 @@ const Mistake mistakes[] = {
 };
 #undef READ
 #undef VIEW
+#undef ITERATE
 // clang-format on
 
 void Store::fill(Context& cx) {
@@ -164,16 +175,22 @@ std::uint64_t Store::change(Transaction& tx) {
       if (vector.size() < 2) vector.resize(2);
       const std::size_t index = 1 + id % (vector.size() - 1);
       Item* const kept = id % 2 == 0 && vector.size() != vector.capacity() ? &vector[index - 1] : nullptr;
+      const Item* const array = id % 3 == 0 && kept != nullptr ? vector.view().data() : nullptr;
+      const auto position = vector.cbegin() + static_cast<std::ptrdiff_t>(index - 1);
       adds ? vector.insert(index, item) : vector.erase(index);
-      if (kept != nullptr) kept->cents += 1;
-      return vector[index - 1].cents;
+      if (kept == nullptr) return vector[index - 1].cents;
+
+      kept->cents += 1;
+      if (array != nullptr) return array[vector.size() - 1].cents;
+      return id % 4 == 0 ? position[static_cast<std::ptrdiff_t>(vector.size() - index)].cents : vector.back().cents;
     }
     case 3: {
       ring.push_back(item);
       Item& kept = ring.back();
+      const auto position = ring.end() - 1;
       while (!adds && ring.size() > 1 + id) ring.pop_front();
       kept.cents += 1;
-      return ring.front().cents;
+      return ring.front().cents + position->cents;
     }
     case 4: {
       Item& kept = pool[pool.insert(item)];

@@ -78,11 +78,11 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   }
   /// Traps with TrapKind::misuse if the ring is empty.
   void pop_front() {
-    remove(slot(checked(0)));
+    remove(checked(0));
     ++head_;
   }
   /// Traps with TrapKind::misuse if the ring is empty.
-  void pop_back() { remove(slot(checked(std::size_t{size_} - 1))); }
+  void pop_back() { remove(checked(std::size_t{size_} - 1)); }
 
   /// Removes all elements and frees their memory.
   void clear() noexcept {
@@ -124,10 +124,15 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     ::new (static_cast<void*>(element)) T(std::move(value));
     ++size_;
   }
-  void remove(T* element) {
+  void remove(std::size_t index) {
+    T* const element = slot(index);
     detail::record_element_write(element, 1);
     detail::destroy(element, 1);
     detail::vacate(element, 1, [element] { detail::quarantine::invalidate_slot(element, sizeof(T)); });
+    if constexpr (detail::is_test_build) {
+      const auto position = static_cast<std::uint32_t>(head_ + index);
+      detail::quarantine::invalidate_positions(data_, position, position);
+    }
     --size_;
     if (detail::is_mostly_spare<T>(size_, std::uint32_t{1} << log2_capacity_)) [[unlikely]]
       release_spare_capacity();

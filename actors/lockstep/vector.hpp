@@ -126,9 +126,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
-    detail::vacate(elements() + size_, count, [this, index, count] {
-      if (!invalidate_from(index)) detail::quarantine::poison(elements() + size_, count * sizeof(T));
-    });
+    detail::vacate(elements() + size_, count, [this, index, count] { invalidate_erased(index, count); });
     if (detail::is_mostly_spare<T>(std::max(size_, reserved_), capacity_)) [[unlikely]]
       release_spare_capacity();
     return {*this, index};
@@ -189,10 +187,26 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, 0}; }
   /// The result must not leave this class. Use first_element() for that.
   [[nodiscard]] T* elements() const { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }
-  [[nodiscard]] T* first_element() const { return data_.is_null() ? nullptr : detail::element_at<T>(data_, 0); }
+  [[nodiscard]] T* first_element() const {
+    if constexpr (detail::is_test_build) detail::quarantine::note_array_use(elements());
+    return data_.is_null() ? nullptr : detail::element_at<T>(data_, 0);
+  }
   /// Reports that the references from element `index` on are invalid. Returns true if the elements have moved.
   bool invalidate_from(std::size_t index) const {
+    detail::quarantine::invalidate_positions(data_, static_cast<std::uint32_t>(index), UINT32_MAX);
     return detail::quarantine::invalidate_tail(elements(), capacity_ * sizeof(T), index * sizeof(T));
+  }
+  /// Reports that `count` elements have been erased at `index`.
+  void invalidate_erased(std::size_t index, std::size_t count) const {
+    if (invalidate_from(index)) return;
+
+    T* const block = elements();
+    detail::quarantine::poison(block + size_, count * sizeof(T));
+    if constexpr (detail::is_test_build) {
+      const std::size_t end_of_erased = std::min<std::size_t>(index + count, size_);
+      detail::quarantine::hide(block, index * sizeof(T), (end_of_erased - index) * sizeof(T));
+      detail::quarantine::hide(block, end_of_erased * sizeof(T), (size_ - end_of_erased) * sizeof(T));
+    }
   }
   /// Inserts `count` slots before `index`. The caller must construct the elements without throwing.
   T* open_gap(std::size_t index, std::uint32_t count) {

@@ -8,6 +8,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "lockstep/detail/arena_layout.hpp"
+
 namespace lockstep::detail {
 
 #if !defined(__OPTIMIZE__) || defined(__SANITIZE_ADDRESS__) || __has_feature(address_sanitizer)
@@ -32,6 +34,20 @@ void invalidate_slot(const void* slot, std::size_t bytes) noexcept;
 /// Reports that the references into the block of a Vector are invalid, except those into its first `valid_bytes`.
 /// Returns true if the block has moved.
 bool invalidate_tail(const void* block, std::size_t bytes, std::size_t valid_bytes) noexcept;
+/// Makes a range in the block of a Vector unreadable until the Vector accesses it again. Use it if the block has not
+/// moved. It does nothing after note_array_use().
+void hide(const void* block, std::size_t offset, std::size_t bytes) noexcept;
+/// Reports that the handler has a pointer with which it may reach all elements of a Vector.
+void note_array_use(const void* block) noexcept;
+
+/// Counts the calls of invalidate_positions() on this thread. It is never 0.
+inline constinit thread_local std::uint32_t sequence_edits = 1;
+/// Reports that the iterators of a Vector or Ring are invalid at the positions from `first` to `last`.
+void invalidate_positions(BlockRef block, std::uint32_t first, std::uint32_t last) noexcept;
+/// Returns true if a position has been invalidated after sequence_edits had the value `edits`.
+[[nodiscard]] bool is_invalidated_since(BlockRef block, std::uint32_t position, std::uint32_t edits) noexcept;
+/// Returns unreadable memory, or null outside a quarantine.
+[[nodiscard]] void* garbage(std::size_t bytes) noexcept;
 
 /// Returns true if the running handler has freed this block after map_leaf_removals had the value `leaf_removals`.
 [[nodiscard]] bool is_freed_since(const void* block, std::uint64_t leaf_removals) noexcept;

@@ -29,20 +29,28 @@ class SequenceIterator {
   using pointer = T*;
 
   SequenceIterator() = default;
-  SequenceIterator(Owner& owner, std::size_t index) : owner_(&owner), origin_(owner.origin()), index_(index) {}
+  SequenceIterator(Owner& owner, std::size_t index)
+      : owner_(&owner),
+        origin_(owner.origin()),
+        index_(index),
+        checked_edits_(is_test_build ? quarantine::sequence_edits : unchecked) {}
   template <class Mutable>
     requires std::is_same_v<const Mutable, Owner>
   SequenceIterator(const SequenceIterator<Mutable, value_type>& other)
-      : owner_(other.owner_), origin_(other.origin_), index_(other.index_) {}
+      : owner_(other.owner_), origin_(other.origin_), index_(other.index_), checked_edits_(other.checked_edits_) {}
 
   /// Returns the current index of the element. Traps unless this is a valid iterator of `owner`.
   [[nodiscard]] std::size_t index_in(const Owner* owner) const {
     require(owner != nullptr && owner == owner_ && owner->origin().block == origin_.block,
             "iterator belongs to another container, or its container has grown or moved");
+    if constexpr (is_test_build) require(!is_stale(), "iterator was invalidated by an insert or an erase");
     return index_from(owner->origin());
   }
 
   T& operator*() const {
+    if constexpr (is_test_build) {
+      if (void* const garbage = is_stale() ? quarantine::garbage(sizeof(T)) : nullptr) return *static_cast<T*>(garbage);
+    }
     const std::size_t index = index_in(owner_);
     return (*owner_)[index];
   }
@@ -50,6 +58,11 @@ class SequenceIterator {
   T& operator[](difference_type n) const { return *(*this + n); }
 
   SequenceIterator& operator+=(difference_type n) {
+    if constexpr (is_test_build) {
+      check_edits();
+    } else {
+      checked_edits_ = unchecked;
+    }
     index_ += static_cast<std::size_t>(n);
     return *this;
   }
@@ -72,6 +85,21 @@ class SequenceIterator {
   template <class, class>
   friend class SequenceIterator;
 
+  static constexpr std::uint32_t unchecked = 0;
+  static constexpr std::uint32_t stale = UINT32_MAX;
+
+  /// Finds out whether a quarantine has seen an insert or an erase that invalidates this iterator.
+  void check_edits() const {
+    if (checked_edits_ == quarantine::sequence_edits || checked_edits_ == unchecked || checked_edits_ == stale) return;
+
+    const auto position = static_cast<std::uint32_t>(origin_.head + index_);
+    const bool is_invalid = quarantine::is_invalidated_since(origin_.block, position, checked_edits_);
+    checked_edits_ = is_invalid ? stale : quarantine::sequence_edits;
+  }
+  [[nodiscard]] bool is_stale() const {
+    check_edits();
+    return checked_edits_ == stale;
+  }
   [[nodiscard]] std::size_t index_from(SequenceOrigin origin) const {
     return index_ - static_cast<std::size_t>(static_cast<std::int32_t>(origin.head - origin_.head));
   }
@@ -79,6 +107,7 @@ class SequenceIterator {
   Owner* owner_ = nullptr;
   SequenceOrigin origin_;
   std::size_t index_ = 0;
+  mutable std::uint32_t checked_edits_ = unchecked;  // The value of sequence_edits at the last check.
 };
 
 /// The base class of Vector and Ring. `Derived` provides size(), peek() and origin().

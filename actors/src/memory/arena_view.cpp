@@ -33,8 +33,11 @@ std::byte* ArenaView::current_overflow_element_at(BlockRef ref, std::uint64_t of
 }
 
 std::byte* ArenaView::overflow_at(std::uint64_t offset) const noexcept {
-  if (const Quarantine* const quarantine = Quarantine::of(*this)) return quarantine->at(offset);
-  return overflow_.piece_at(offset).data();
+  Quarantine* const quarantine = Quarantine::of(*this);
+  if (quarantine == nullptr) return overflow_.piece_at(offset).data();
+
+  quarantine->reveal_block(offset);
+  return quarantine->at(offset);
 }
 
 std::uint64_t ArenaView::overflow_offset_of(const void* address) const noexcept {

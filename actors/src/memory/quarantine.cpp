@@ -53,6 +53,7 @@ Quarantine::Quarantine(Arena& arena, bool is_query)
       older_(std::exchange(newest_, this)),
       memory_bytes_(is_query ? 0 : arena.memory_bytes()),
       base_bytes_(is_query ? 0 : std::exchange(arena.contiguous_bytes_, 0)) {
+  if (older_ == nullptr) detail::quarantine::sequence_edits = 1;
   if (is_query) return;
 
   arena.overflow_.pin();
@@ -139,8 +140,8 @@ std::uint64_t Quarantine::offset_of(const void* address) const {
 std::span<std::byte> Quarantine::piece_at(std::uint64_t offset) {
   unpoison_offsets(offset, 1);
 
-  const auto zeros = zeros_.upper_bound(offset);
-  const std::uint64_t end = zeros != zeros_.end() ? zeros->first : arena_->header().high_water_bytes;
+  const auto poisoned = poisoned_.upper_bound(offset);
+  const std::uint64_t end = poisoned != poisoned_.end() ? poisoned->first : arena_->header().high_water_bytes;
   const std::span<std::byte> piece = location_of(offset);
   return piece.first(std::min(piece.size(), end - offset));
 }
@@ -207,11 +208,18 @@ void Quarantine::note_reference(BlockRef block, std::uint64_t offset_in_block) {
   const detail::SavedErrno saved;
   std::uint64_t& lowest = lowest_references_.try_emplace(block.offset(), offset_in_block).first->second;
   lowest = std::min(lowest, offset_in_block);
+
+  // The address of the first element may serve as that of the array.
+  if (offset_in_block == 0) reveal_block(block.offset());
+  if (ends_of_hidden_.contains(block.offset())) unpoison_offsets(block.offset() + offset_in_block, 1);
 }
 
 void Quarantine::invalidate_block(BlockRef block, std::uint64_t bytes) {
   const detail::SavedErrno saved;
   lowest_references_.erase(block.offset());
+  ends_of_hidden_.erase(block.offset());
+  arrays_.erase(block.offset());
+  invalidate_positions(block, 0, UINT32_MAX);
   leaf_removals_at_free_[block.offset()] = detail::map_leaf_removals;
   unpoison_offsets(block.offset(), bytes);
 
@@ -251,20 +259,76 @@ void Quarantine::poison(const void* zeros, std::uint64_t bytes) {
 
   const std::span memory(at(offset), bytes);
   poison_memory(memory);
-  zeros_.emplace(offset, memory);
+  poisoned_.emplace(offset, memory);
   used_bytes_ += bookkeeping_bytes;
+}
+
+void Quarantine::hide(const void* block, std::uint64_t offset_in_block, std::uint64_t bytes) {
+  const std::uint64_t block_offset = offset_of(block);
+  if (bytes == 0 || bytes > max_repeated_copy_bytes || arrays_.contains(block_offset) || !has_room_for(0)) return;
+
+  const detail::SavedErrno saved;
+  const std::uint64_t offset = block_offset + offset_in_block;
+  std::vector<std::byte> contents(bytes);
+  read(offset, contents);
+
+  poison(at(offset), bytes);
+  hidden_[offset] = std::move(contents);
+  ends_of_hidden_[block_offset] = offset + bytes;
+}
+
+void Quarantine::note_array_use(const void* block) {
+  const detail::SavedErrno saved;
+  arrays_.insert(offset_of(block));
+}
+
+void Quarantine::reveal_block(std::uint64_t offset) {
+  if (const auto end = ends_of_hidden_.extract(offset)) unpoison_offsets(offset, end.mapped() - offset);
 }
 
 void Quarantine::unpoison_offsets(std::uint64_t offset, std::uint64_t bytes) {
   const auto is_garbage = [](std::byte each) { return each == std::byte{garbage_byte}; };
-  auto zeros = first_range_after(zeros_, offset);
-  for (; zeros != zeros_.end() && zeros->first < offset + bytes; zeros = zeros_.erase(zeros)) {
-    const std::span<std::byte> memory = zeros->second;
+  auto range = first_range_after(poisoned_, offset);
+  for (; range != poisoned_.end() && range->first < offset + bytes; range = poisoned_.erase(range)) {
+    const std::span<std::byte> memory = range->second;
     unpoison_memory(memory);
 
-    // Optimised code gives an Optional a value without a report.
-    if (std::ranges::all_of(memory, is_garbage)) std::memset(memory.data(), 0, memory.size());
+    // Optimised code gives an Optional a value without a report. A stale write must stay visible too.
+    const auto contents = hidden_.extract(range->first);
+    if (!std::ranges::all_of(memory, is_garbage)) continue;
+
+    std::ranges::fill(memory, std::byte{0});
+    if (contents) std::ranges::copy(contents.mapped(), memory.begin());
   }
+}
+
+// Iterators.
+
+void Quarantine::invalidate_positions(BlockRef block, std::uint32_t first, std::uint32_t last) {
+  if (!has_room_for(0)) return;
+
+  const detail::SavedErrno saved;
+  std::uint32_t& edits = detail::quarantine::sequence_edits;
+  edits_[block.offset()].push_back({edits, first, last});
+  used_bytes_ += sizeof(Edit);
+  ++edits;
+}
+
+bool Quarantine::is_invalidated_since(BlockRef block, std::uint32_t position, std::uint32_t edits) const {
+  const auto found = edits_.find(block.offset());
+  if (found == edits_.end()) return false;
+
+  const std::span later(std::ranges::lower_bound(found->second, edits, {}, &Edit::number), found->second.end());
+  return std::ranges::any_of(later, [&](const Edit& edit) { return edit.first <= position && position <= edit.last; });
+}
+
+void* Quarantine::garbage(std::uint64_t bytes) {
+  if (garbage_.size() < bytes) {
+    const detail::SavedErrno saved;
+    garbage_ = allocate(bytes);
+    poison_memory(garbage_);
+  }
+  return garbage_.data();
 }
 
 // Copies.
@@ -320,6 +384,28 @@ void invalidate_slot(const void* slot, std::size_t bytes) noexcept {
 bool invalidate_tail(const void* block, std::size_t bytes, std::size_t valid_bytes) noexcept {
   Quarantine* const found = Quarantine::around(block);
   return found != nullptr && found->invalidate_tail(block, bytes, valid_bytes);
+}
+
+void hide(const void* block, std::size_t offset, std::size_t bytes) noexcept {
+  if (Quarantine* const found = Quarantine::around(block)) found->hide(block, offset, bytes);
+}
+
+void note_array_use(const void* block) noexcept {
+  if (Quarantine* const found = Quarantine::around(block)) found->note_array_use(block);
+}
+
+void invalidate_positions(BlockRef block, std::uint32_t first, std::uint32_t last) noexcept {
+  if (Quarantine* const found = Quarantine::of(Arena::current())) found->invalidate_positions(block, first, last);
+}
+
+bool is_invalidated_since(BlockRef block, std::uint32_t position, std::uint32_t edits) noexcept {
+  const Quarantine* const found = Quarantine::of(Arena::current());
+  return found != nullptr && found->is_invalidated_since(block, position, edits);
+}
+
+void* garbage(std::size_t bytes) noexcept {
+  Quarantine* const found = Quarantine::of(Arena::current());
+  return found != nullptr ? found->garbage(bytes) : nullptr;
 }
 
 bool is_freed_since(const void* block, std::uint64_t leaf_removals) noexcept {

@@ -8,7 +8,8 @@
 /// * A freed block, or a freed slot of a Ring or Pool, *moves*. Its offsets then lead to a copy on the heap, so the
 ///   arena can reuse them while the old address stays poisoned.
 /// * The elements of a Vector are contiguous. Its block can therefore move only if no valid reference into it exists.
-/// * Zeros that cannot move, such as those of an empty Optional, are poisoned in place until their next use.
+/// * Bytes that cannot move, such as those of an empty Optional, are poisoned in place until their next use.
+/// * An invalidated iterator of a Vector or Ring leads to poisoned memory.
 /// * The view of a string or an event refers to a copy, which is poisoned when the original changes.
 ///
 /// The arena counts as not contiguous meanwhile, so each access takes a path that a node rarely takes, and calls this
@@ -21,6 +22,7 @@
 #include <memory>
 #include <span>
 #include <unordered_map>
+#include <unordered_set>
 #include <vector>
 
 #include "lockstep/detail/arena.hpp"
@@ -65,6 +67,8 @@ class Quarantine {
 
   /// Records that the handler gets a reference to the bytes of a block from `offset_in_block` on.
   void note_reference(BlockRef block, std::uint64_t offset_in_block);
+  /// Ends the effect of hide() on the block at `offset`, if there is one.
+  void reveal_block(std::uint64_t offset);
   /// Call before the allocator reads a block that has been freed. The block is contiguous afterwards.
   void invalidate_block(BlockRef block, std::uint64_t bytes);
   void invalidate_slot(const void* slot, std::uint64_t bytes);
@@ -75,11 +79,21 @@ class Quarantine {
   [[nodiscard]] const void* copy_for_reading(const void* address, std::uint64_t bytes);
   void poison_copies(const void* address, std::uint64_t bytes) { poison_copies_at(offset_of(address), bytes); }
   bool invalidate_tail(const void* block, std::uint64_t bytes, std::uint64_t valid_bytes);
+  void hide(const void* block, std::uint64_t offset_in_block, std::uint64_t bytes);
+  void note_array_use(const void* block);
+  void invalidate_positions(BlockRef block, std::uint32_t first, std::uint32_t last);
+  [[nodiscard]] bool is_invalidated_since(BlockRef block, std::uint32_t position, std::uint32_t edits) const;
+  [[nodiscard]] void* garbage(std::uint64_t bytes);
   [[nodiscard]] bool is_freed_since(const void* block, std::uint64_t leaf_removals) const;
 
  private:
   /// The addresses of disjoint ranges, by their offsets in the arena.
   using Ranges = std::map<std::uint64_t, std::span<std::byte>>;
+  struct Edit {
+    std::uint32_t number;  ///< The value of sequence_edits before it.
+    std::uint32_t first;
+    std::uint32_t last;
+  };
 
   [[nodiscard]] std::span<std::byte> home_at(std::uint64_t offset) const;
   [[nodiscard]] std::span<std::byte> location_of(std::uint64_t offset) const;
@@ -100,10 +114,15 @@ class Quarantine {
   std::vector<std::unique_ptr<std::byte[]>> buffers_;
   Ranges moved_;
   std::map<std::uintptr_t, std::pair<std::uint64_t, std::uint64_t>> origins_;  // Offset and size, by new address.
-  Ranges zeros_;                                                               // Poisoned in place.
-  Ranges copies_;                                                              // These may overlap.
-  std::unordered_map<std::uint64_t, std::uint64_t> lowest_references_;         // By the offset of a block.
-  std::unordered_map<std::uint64_t, std::uint64_t> leaf_removals_at_free_;     // By the offset of a block.
+  Ranges poisoned_;                                                            // Poisoned in place.
+  std::unordered_map<std::uint64_t, std::vector<std::byte>> hidden_;        // The contents of those that are not zeros.
+  Ranges copies_;                                                           // These may overlap.
+  std::unordered_map<std::uint64_t, std::uint64_t> lowest_references_;      // By the offset of a block.
+  std::unordered_map<std::uint64_t, std::uint64_t> leaf_removals_at_free_;  // By the offset of a block.
+  std::unordered_map<std::uint64_t, std::uint64_t> ends_of_hidden_;         // By the offset of a block.
+  std::unordered_map<std::uint64_t, std::vector<Edit>> edits_;              // By the offset of a block.
+  std::unordered_set<std::uint64_t> arrays_;                                // The blocks of note_array_use().
+  std::span<std::byte> garbage_;
 };
 
 }  // namespace lockstep

@@ -173,6 +173,12 @@ def test_another_flatc_stops_the_build(work, prefix):
     fails(1, ["lockstep was built with FlatBuffers version", "99.1.2"], str(prefix / "bin/lockstep-flatc"), "any.fbs")
 
 
+@pytest.mark.parametrize("name", ["Builder", "Create", "Traits", "Verify"])
+def test_a_name_that_flatc_uses_is_explained(work, prefix, name):
+    (work / "names.fbs").write_text(f"namespace shop; table {name} {{ id: int; }}")
+    fails(1, [f"rename shop.{name}"], str(prefix / "bin/lockstep-flatc"), "names.fbs")
+
+
 def test_private_libraries_share_no_symbol_with_an_application(prefix):
     symbols = run("nm", "--quiet", "--defined-only", "--extern-only", prefix / "lib/liblockstep.a")
     private = re.findall(r"_ZNK?(?:5boost|3CLI|8nlohmann)\S*", symbols)

@@ -13,6 +13,7 @@
 #include "base/json_text.hpp"
 #include "base/state_digest.hpp"
 #include "base/text.hpp"
+#include "lockstep/time.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/record_printer.hpp"
 
@@ -59,6 +60,7 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
   if (slot.session() != 0) {
     json["session"] = slot.session();
   } else {
+    json["deadline"] = format_time(Time(Duration(slot.deadline_ns)));
     json["deadline_ns"] = slot.deadline_ns;
     json["period_ns"] = slot.period_ns;
   }

@@ -629,10 +629,18 @@ class Run final : Simulation::Listener {
     enter({.id = observed.id, .kind = observed.kind}, observed.delivery,
           cause != requests_.end() ? &cause->second : nullptr);
   }
+  /// Makes the description of a step that passes time name the last timer that has trapped.
+  void note_failure_in_step(const ObservedDelivery& observed, TrapKind trap) {
+    auto& step = transcript_.steps.all().back();
+    if (observed.kind != InvocationKind::timer || step.action.kind == Action::Kind::request) return;
+
+    const auto message = application_.message_name(observed.delivery.message_type);
+    step.outcome = transcript_.store(fmt::format("{}, trap {}", message, trap_name(trap)));
+  }
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
     leave(effects.empty() ? TrapKind::none : (*Effects{effects}).trap);
     is_unrepeated_ = false;
-    if (!has_committed(effects)) return;
+    if (!has_committed(effects)) return note_failure_in_step(observed, (*Effects{effects}).trap);
     const std::uint64_t handler = hash_of({observed.delivery.message_type, std::to_underlying(observed.kind)});
     for (const Participant* const each : host().participants()) observe(each->actor.address(), handler, cause_);
     observe(observed.delivery.target, handler, cause_);

@@ -294,6 +294,11 @@ struct Holder {
   void invariants(Invariants& check) const {
     check("nothing has ended in the future", last_ended <= check.now());
     for (const Time deadline : deadlines) check("no hold is overdue", deadline > check.now());
+
+    const auto is_current = [&](Time deadline) { return last_ended <= check.now() && check.now() < deadline; };
+    check("all holds are current", std::ranges::all_of(deadlines, is_current));
+    if (last_ended > check.now()) check("the times are in order", false);
+    if (!deadlines.empty() && deadlines[0] <= check.now()) check("the times are in order", false);
   }
 };
 
@@ -313,6 +318,48 @@ TEST_CASE("between two timers that are due together, the clock is neither behind
   CHECK(failure_of(0) == "");
   CHECK(failure_of(1).contains("no hold is overdue"));
   CHECK(failure_of(2).contains("nothing has ended in the future"));
+}
+
+/// Needs 1 MiB to end its hold.
+struct Archiver {
+  static constexpr auto name = "archiver";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Accrue>;
+
+  Time deadline = Time::max();
+  Vector<std::uint8_t> archive;
+  bool has_bug = false;
+
+  void on(const Do& m, Context& cx) {
+    deadline = cx.now() + 1s;
+    has_bug = m.op() != 0;
+    cx.after<Accrue>(1s, 0U);
+  }
+  void on(const Accrue&, Context&) {
+    if (has_bug) throw std::logic_error("a bug");
+    archive.resize(1U << 20U);
+    deadline = Time::max();
+  }
+
+  void invariants(Invariants& check) const {
+    check("the hold is not overdue", deadline > check.now(), "it had {} and ended at {}", 90s, deadline);
+  }
+};
+
+TEST_CASE("a deadline may pass while its timer waits for memory, but not because the timer has a bug") {
+  const auto failures_of = [](std::uint32_t op) {
+    std::string failures;
+    {
+      TestKit<Archiver> kit({.limits = {.shard_memory_bytes = 64U << 10U}});
+      kit.on_failure([&](const std::string& text) { failures += text; });
+      kit.send<Do>(ref<Archiver>(1), op, 0U, 0U, "");
+      kit.advance(3s);
+      CHECK(!kit.traps().empty());
+    }
+    return failures;
+  };
+  CHECK(!failures_of(0).contains("overdue"));
+  CHECK(failures_of(1).contains("does not hold: it had PT1M30S and ended at 2026-01-01T00:00:01"));
 }
 
 TEST_CASE("an invariant that throws or misuses its argument is reported as broken") {

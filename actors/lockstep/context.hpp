@@ -303,11 +303,11 @@ class Context {
   /// Logging is best effort and is not journaled. Lines are dropped if the disk is slow, and none are written during
   /// startup replay. If the handler fails, its lines are kept and an extra line reports the failure.
   template <class... Args>
-  void log(fmt::format_string<Args...> format, Args&&... args) const {
+  void log(fmt::format_string<detail::Printable<Args>...> format, Args&&... args) const {
     if (log_ == nullptr && (detail::has_pure_formatter<std::remove_cvref_t<Args>> && ...)) return;
     const detail::SavedErrno saved;
     LogLine line(seq(), actor_name(), self());
-    line.add(format, std::forward<Args>(args)...);
+    line.add(format, detail::printable(std::forward<Args>(args))...);
     if (log_ != nullptr) log_->write(line.text());
   }
 

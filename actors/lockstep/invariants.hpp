@@ -27,6 +27,7 @@
 #include <utility>
 #include <vector>
 
+#include "lockstep/detail/log_sink.hpp"
 #include "lockstep/query.hpp"
 
 namespace lockstep {
@@ -71,14 +72,15 @@ class Conditions {
   void operator()(std::string_view name, bool holds) const { holds ? sink_.passed(name) : sink_.failed(name, {}); }
   /// Also gives details for the report. They are formatted only if the invariant is broken.
   template <class... Args>
-  void operator()(std::string_view name, bool holds, fmt::format_string<Args...> format, Args&&... args) const {
-    holds ? sink_.passed(name) : sink_.failed(name, fmt::format(format, std::forward<Args>(args)...));
+  void operator()(std::string_view name, bool holds, fmt::format_string<Printable<Args>...> format,
+                  Args&&... args) const {
+    holds ? sink_.passed(name) : sink_.failed(name, fmt::format(format, printable(std::forward<Args>(args))...));
   }
 
-  /// Returns the time of the journal. While a timer of the checked actors is due but has not fired, a condition that
-  /// holds just before that deadline is not broken. So `deadline > now()` holds if a timer was set, and
-  /// `created <= now()` holds too. An invariant that calls this function is also checked as time passes, about once per
-  /// second of the journal.
+  /// Returns the time of the journal. `deadline > now()` holds if a timer was set, and `created <= now()` holds too.
+  /// While a timer of the checked actors is due or waits for memory, a condition may hold just before its deadline
+  /// instead. One that holds at no time, as a combination of the two may, is checked again when that timer has fired.
+  /// An invariant that calls this function is also checked as time passes, about once per second of the journal.
   [[nodiscard]] Time now() const { return sink_.now(); }
   /// Returns the timers of the actor that is being checked or visited, in no particular order.
   [[nodiscard]] std::vector<PendingTimer> pending_timers() const { return sink_.pending_timers(); }

@@ -6,7 +6,9 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <chrono>
 #include <nlohmann/json.hpp>
+#include <ranges>
 
 #include "actors/src/messages/calls.hpp"
 #include "actors/src/trap_landing.hpp"
@@ -22,19 +24,25 @@
 namespace lockstep {
 namespace {
 
-std::vector<PendingTimer> timers_in(std::span<const std::byte> image) {
-  const auto block = [&](BlockRef ref) { return image.data() + ref.offset(); };
+constexpr std::int64_t long_time_ns = Duration(std::chrono::years(50)).count();
+
+/// Returns the slots of an actor that hold a timer of the application.
+auto timer_slots_in(std::span<const std::byte> image) {
   const auto& header = frame_at<ActorHeader>(image.subspan(sizeof(ArenaHeader)));
+  const auto* const first = reinterpret_cast<const TimerSlot*>(image.data() + header.timer_slots.offset());
+  const auto is_timer = [](const TimerSlot& slot) { return slot.has_message() && slot.message_type != call_slot_type; };
+  return std::span(first, header.timer_capacity) | std::views::filter(is_timer);
+}
+
+std::vector<PendingTimer> timers_in(std::span<const std::byte> image) {
   std::vector<PendingTimer> timers;
-  for (const TimerSlot& slot :
-       std::span(reinterpret_cast<const TimerSlot*>(block(header.timer_slots)), header.timer_capacity)) {
-    if (!slot.has_message() || slot.message_type == call_slot_type) continue;
+  for (const TimerSlot& slot : timer_slots_in(image)) {
     timers.push_back({.id = slot.id,
                       .deadline = slot.session() != 0 ? Time::max() : Time(Duration(slot.deadline_ns)),
                       .period = Duration(std::max<std::int64_t>(slot.period_ns, 0)),
                       .session = slot.session(),
                       .message_type = slot.message_type,
-                      .payload = block(slot.payload)});
+                      .payload = image.data() + slot.payload.offset()});
   }
   return timers;
 }
@@ -122,33 +130,66 @@ std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::*
   return std::exchange(violation_, std::nullopt);
 }
 
-/// While a timer is due, no one time suits both `deadline > now()` and `created <= now()`. The function first sees the
-/// time before that deadline. A condition that fails then is broken only if it also fails at the time of the journal.
 void InvariantChecker::run(const ActorType& type, const std::function<void()>& function) {
-  checked_time_.reset();
-  evaluate(type, function);
-  std::vector<BrokenCondition> broken = std::exchange(broken_, {});
+  const std::pair subject(type.id, checked_actor_ != nullptr ? std::optional(*checked_actor_) : std::nullopt);
+  const auto earlier = checking_->postponed.extract(subject);
 
-  const Time journal_time{Duration(now_ns_)};
-  if (!broken.empty() && checked_time_.value_or(journal_time) != journal_time) {
-    checked_time_ = journal_time;
-    is_second_evaluation_ = true;
-    evaluate(type, function);
-    is_second_evaluation_ = false;
-
-    std::set<std::pair<std::string, std::size_t>> still_broken;
-    for (const BrokenCondition& each : std::exchange(broken_, {})) still_broken.emplace(each.name, each.occurrence);
-    std::erase_if(broken, [&](const auto& each) { return !still_broken.contains({each.name, each.occurrence}); });
+  Evaluation evaluation = evaluate(type, function, {.time_ns = now_ns_});
+  if (evaluation.has_read_time && !evaluation.broken.empty()) {
+    if (const auto name = allow_for_late_timers(evaluation.broken, type, function))
+      checking_->postponed.emplace(subject, *name);
   }
 
-  for (BrokenCondition& condition : broken) report(std::move(condition));
+  for (BrokenCondition& condition : evaluation.broken) {
+    if (earlier && earlier.mapped() == condition.id.first)
+      condition.detail +=
+          fmt::format("{}it was broken before, while a timer was due", condition.detail.empty() ? "" : "; ");
+    report(std::move(condition));
+  }
+}
+
+/// While a timer is late, no one time suits both `created <= now()` and `deadline > now()`. This function removes the
+/// conditions that hold just before the deadline. It also removes those that hold at no time, because they may combine
+/// the two forms, and returns the name of one. The timer's commit causes their next check.
+std::optional<std::string> InvariantChecker::allow_for_late_timers(std::vector<BrokenCondition>& broken,
+                                                                   const ActorType& type,
+                                                                   const std::function<void()>& function) {
+  const std::int64_t before_ns = time_before_late_timers();
+  if (before_ns == now_ns_) return std::nullopt;
+
+  const auto evaluate_at = [&](std::int64_t time_ns) {
+    return evaluate(type, function, {.time_ns = time_ns, .is_repeated = true});
+  };
+  std::set<ConditionId> broken_before;
+  for (const BrokenCondition& each : evaluate_at(before_ns).broken) broken_before.insert(each.id);
+  std::erase_if(broken, [&](const BrokenCondition& each) { return !broken_before.contains(each.id); });
+  if (broken.empty() || receive_) return std::nullopt;
+
+  std::set<ConditionId> one_sided = evaluate_at(now_ns_ - long_time_ns).passed;
+  one_sided.merge(evaluate_at(std::min(now_ns_, INT64_MAX - long_time_ns) + long_time_ns).passed);
+  const auto may_combine = [&](const BrokenCondition& each) {
+    return each.id.second != 0 && !one_sided.contains(each.id);
+  };
+  const auto first = std::ranges::find_if(broken, may_combine);
+  if (first == broken.end()) return std::nullopt;
+
+  std::string name = first->id.first;
+  std::erase_if(broken, may_combine);
+  return name;
+}
+
+std::optional<std::string> InvariantChecker::postponed_invariant() const {
+  for (const Changes* const changes : {&changed_, &changed_since_idle_}) {
+    if (!changes->postponed.empty()) return changes->postponed.begin()->second;
+  }
+  return std::nullopt;
 }
 
 /// Calls application code, and turns any way in which it fails into a broken condition.
-void InvariantChecker::evaluate(const ActorType& type, const std::function<void()>& function) {
+InvariantChecker::Evaluation InvariantChecker::evaluate(const ActorType& type, const std::function<void()>& function,
+                                                        Evaluation start) {
   std::string failure;
-  occurrences_.clear();
-  has_read_time_ = false;
+  evaluation_ = std::move(start);
   detail::clear_trap();
   try {
     static_cast<void>(run_with_landing(function));
@@ -161,10 +202,12 @@ void InvariantChecker::evaluate(const ActorType& type, const std::function<void(
     failure = fmt::format("{}{}{}", trap_text(trap.kind), *trap.what != '\0' ? ": " : "", trap.what);
   detail::clear_trap();
   while (open_views_ != 0) close();
-  if (failure.empty()) return;
 
-  for (const View& view : views_) detail::LiveObjects::interrupt(view.arena);
-  failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
+  if (!failure.empty()) {
+    for (const View& view : views_) detail::LiveObjects::interrupt(view.arena);
+    failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
+  }
+  return std::move(evaluation_);
 }
 
 /// Returns the number of an actor's arena in its shard, or `none` if the actor is missing or has stopped.
@@ -216,28 +259,33 @@ bool InvariantChecker::has_remote_calls() const {
   return false;
 }
 
-/// Returns the earliest deadline of an actor's timers, or INT64_MAX.
-std::int64_t InvariantChecker::earliest_deadline_ns(const Address& actor) const {
+/// Returns the latest time at which no timer of the checked actors was due or waited for memory.
+std::int64_t InvariantChecker::time_before_late_timers() const {
+  if (checked_actor_ != nullptr) return time_before_late_timers(*checked_actor_);
+
+  std::int64_t time_ns = now_ns_;
+  for (const Address& actor : actors_) time_ns = std::min(time_ns, time_before_late_timers(actor));
+  return time_ns;
+}
+
+std::int64_t InvariantChecker::time_before_late_timers(const Address& actor) const {
   const std::uint32_t index = find(actor);
-  std::int64_t earliest_ns = INT64_MAX;
-  if (index == ShardMemory::none) return earliest_ns;
-  for (const PendingTimer& timer : timers_in(host_.shard_of(actor).memory.image(index)))
-    earliest_ns = std::min(earliest_ns, timer.deadline.time_since_epoch().count());
-  return earliest_ns;
+  if (index == ShardMemory::none) return now_ns_;
+
+  std::int64_t time_ns = now_ns_;
+  for (const TimerSlot& slot : timer_slots_in(host_.shard_of(actor).memory.image(index))) {
+    // A stuck timer has only the time of its next attempt.
+    if (slot.failure().trap == TrapKind::shard_full) time_ns = std::min(time_ns, now_ns_ - long_time_ns);
+    if (slot.session() == 0) time_ns = std::min(time_ns, std::max(slot.deadline_ns, INT64_MIN + 1) - 1);
+  }
+  return time_ns;
 }
 
 Time InvariantChecker::now() {
-  has_read_time_ = true;
-  if (checked_time_) return *checked_time_;
+  evaluation_.has_read_time = true;
   checking_->is_timed = true;
-  std::int64_t earliest_ns = INT64_MAX;
-  if (checked_actor_ != nullptr) {
-    checking_->timed_actors.insert(*checked_actor_);
-    earliest_ns = earliest_deadline_ns(*checked_actor_);
-  } else {
-    for (const Address& actor : actors_) earliest_ns = std::min(earliest_ns, earliest_deadline_ns(actor));
-  }
-  return checked_time_.emplace(Duration(std::min(now_ns_, std::max(earliest_ns, INT64_MIN + 1) - 1)));
+  if (checked_actor_ != nullptr) checking_->timed_actors.insert(*checked_actor_);
+  return Time(Duration(evaluation_.time_ns));
 }
 
 std::vector<PendingTimer> InvariantChecker::pending_timers() const {
@@ -249,12 +297,15 @@ std::vector<PendingTimer> InvariantChecker::pending_timers() const {
 /// Returns how often the evaluation has stated this condition since it read the time. That finds the condition again in
 /// an evaluation at another time.
 std::size_t InvariantChecker::count_occurrence(std::string_view name) {
-  return has_read_time_ ? ++occurrences_[std::string(name)] : 0;
+  return evaluation_.has_read_time ? ++evaluation_.occurrences[std::string(name)] : 0;
 }
 
 void InvariantChecker::passed(std::string_view name) {
-  count_occurrence(name);
-  if (is_second_evaluation_) return;
+  const std::size_t occurrence = count_occurrence(name);
+  if (evaluation_.is_repeated) {
+    evaluation_.passed.emplace(name, occurrence);
+    return;
+  }
 
   constexpr std::size_t max_names = 256;  // A name may have been built from a key.
   const auto found = std::ranges::find(counts_, name, &InvariantCount::name);
@@ -266,14 +317,15 @@ void InvariantChecker::passed(std::string_view name) {
 }
 
 void InvariantChecker::failed(std::string_view name, std::string detail) {
-  broken_.push_back({std::string(name), count_occurrence(name), std::move(detail)});
+  evaluation_.broken.push_back({{std::string(name), count_occurrence(name)}, std::move(detail)});
 }
 
 void InvariantChecker::report(BrokenCondition condition) {
   if (violation_) return;
 
-  Violation violation{
-      .invariant = std::move(condition.name), .detail = std::move(condition.detail), .is_idle = checking_ != &changed_};
+  Violation violation{.invariant = std::move(condition.id.first),
+                      .detail = std::move(condition.detail),
+                      .is_idle = checking_ != &changed_};
   if (checked_actor_ != nullptr)
     violation.actor = detail::actor_name(application_.actor(checked_actor_->type)->name, *checked_actor_);
   if (receive_) return receive_(violation);
@@ -324,6 +376,7 @@ class CheckedReplay final : DeliveryObserver {
   /// Returns the last batch after which all invariants were checked and held.
   [[nodiscard]] std::uint64_t valid_batch() const { return valid_batch_; }
   [[nodiscard]] bool has_waiting_actors() const { return checker_.has_waiting_actors(); }
+  [[nodiscard]] std::optional<std::string> postponed_invariant() const { return checker_.postponed_invariant(); }
 
  private:
   void check_state() {
@@ -491,6 +544,8 @@ Result<HistoryCheck> check_history(const DataDirectory& directory, const Applica
   } else if (replay->has_waiting_actors()) {
     result.incomplete_reason =
         "actors still wait for upgraded(), so they and the invariants across actors were not checked";
+  } else if (const auto name = replay->postponed_invariant()) {
+    result.incomplete_reason = fmt::format("invariant \"{}\" is broken at the end, but a timer is still due", *name);
   } else if (has_diverged) {
     result.incomplete_reason =
         "this build computes other states than the node did, so the node's states were not checked";

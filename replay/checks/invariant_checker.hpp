@@ -57,8 +57,10 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   [[nodiscard]] std::optional<Violation> check_idle() {
     return has_remote_calls() ? std::nullopt : check(&ActorType::idle_invariants, changed_since_idle_);
   }
-  /// Makes the two checks pass every violation to `receive`, instead of returning the first.
+  /// Makes the two checks pass every violation to `receive`, instead of returning the first. None is postponed.
   void report_all(std::function<void(const Violation&)> receive) { receive_ = std::move(receive); }
+  /// Returns an invariant that is broken, but may hold again when the due timers have fired.
+  [[nodiscard]] std::optional<std::string> postponed_invariant() const;
   /// Returns true if any actor waits for upgraded().
   [[nodiscard]] bool has_waiting_actors() const;
   /// Returns true if a call to another group is open.
@@ -73,11 +75,22 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
     bool any = true;
     std::set<Address> timed_actors = {};  ///< Their invariants have read the time.
     bool is_timed = false;                ///< Some invariant has read the time.
+    /// The name of a condition that waits for due timers, by actor type and actor.
+    std::map<std::pair<std::uint32_t, std::optional<Address>>, std::string> postponed = {};
   };
+  /// A name, and how often an evaluation has stated it since it read the time. The count is 0 before that.
+  using ConditionId = std::pair<std::string, std::size_t>;
   struct BrokenCondition {
-    std::string name;
-    std::size_t occurrence = 0;  ///< See count_occurrence().
+    ConditionId id;
     std::string detail;
+  };
+  struct Evaluation {
+    std::int64_t time_ns = 0;
+    bool is_repeated = false;
+    bool has_read_time = false;
+    std::map<std::string, std::size_t> occurrences = {};
+    std::vector<BrokenCondition> broken = {};
+    std::set<ConditionId> passed = {};  ///< Only if `is_repeated`.
   };
   struct View {
     Arena arena{UndoLog::min_budget_bytes};
@@ -86,9 +99,13 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
 
   [[nodiscard]] std::optional<Violation> check(InvariantFunctions ActorType::* kind, Changes& changes);
   void note_change(const Address& actor);
-  [[nodiscard]] std::int64_t earliest_deadline_ns(const Address& actor) const;
+  [[nodiscard]] std::int64_t time_before_late_timers() const;
+  [[nodiscard]] std::int64_t time_before_late_timers(const Address& actor) const;
   void run(const ActorType& type, const std::function<void()>& function);
-  void evaluate(const ActorType& type, const std::function<void()>& function);
+  [[nodiscard]] std::optional<std::string> allow_for_late_timers(std::vector<BrokenCondition>& broken,
+                                                                 const ActorType& type,
+                                                                 const std::function<void()>& function);
+  [[nodiscard]] Evaluation evaluate(const ActorType& type, const std::function<void()>& function, Evaluation start);
   std::size_t count_occurrence(std::string_view name);
   void report(BrokenCondition condition);
   void open(ShardMemory& memory, std::uint32_t index);
@@ -111,11 +128,7 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   std::int64_t rechecked_ns_ = 0;  // When the invariants that read the time last became due.
   Changes* checking_ = nullptr;
   const Address* checked_actor_ = nullptr;  // Null during a check across all actors.
-  std::optional<Time> checked_time_;
-  std::map<std::string, std::size_t> occurrences_;  // This member and the next three are for the current evaluation.
-  std::vector<BrokenCondition> broken_;
-  bool has_read_time_ = false;
-  bool is_second_evaluation_ = false;
+  Evaluation evaluation_;
   // An empty arena, the actor of for_each() and the actor of read(). Not on the stack, which a failed assert()
   // abandons.
   std::array<View, 3> views_;

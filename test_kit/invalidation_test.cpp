@@ -178,7 +178,7 @@ std::uint64_t Store::change(Transaction& tx) {
       const Item* const array = id % 3 == 0 && kept != nullptr ? vector.view().data() : nullptr;
       const auto position = vector.cbegin() + static_cast<std::ptrdiff_t>(index - 1);
       adds ? vector.insert(index, item) : vector.erase(index);
-      if (kept == nullptr) return vector[index - 1].cents;
+      if (kept == nullptr) return (&vector.peek(index - 1))[vector.size() - index].cents;
 
       kept->cents += 1;
       if (array != nullptr) return array[vector.size() - 1].cents;

@@ -56,14 +56,14 @@ namespace detail {
   return static_cast<std::int64_t>(value);
 }
 
-/// A parameter that takes an integer of any type, and never changes its value.
+/// A parameter that takes an integer of any type. It rejects a floating-point number, and an integer that does not fit.
 struct WholeNumber {
   template <std::convertible_to<std::int64_t> Number>
   constexpr WholeNumber(Number number) : value(static_cast<std::int64_t>(number)) {
     static_assert(!std::floating_point<Number>,
                   "lockstep: Fixed would drop the fraction of this floating-point number; pass an integer, or pass a "
                   "Fixed to times(), divided_by() or times_ratio()");
-    if constexpr (std::is_unsigned_v<Number> || sizeof(Number) > sizeof(value)) {
+    if constexpr (std::is_unsigned_v<Number> || is_one_of<Number, Int128, UInt128>) {
       const bool has_changed = static_cast<Number>(value) != number || (value < 0 && number > Number{});
       if (has_changed) throw_overflow();
     }
@@ -213,15 +213,15 @@ class Fixed {
   }
   friend constexpr Fixed operator-(Fixed a) { return Fixed() - a; }
   /// Multiplies exactly by an integer.
-  friend constexpr Fixed operator*(Fixed a, detail::WholeNumber times) {
+  friend constexpr Fixed operator*(Fixed a, std::convertible_to<std::int64_t> auto times) {
     std::int64_t product = 0;
-    if (__builtin_mul_overflow(a.units_, times.value, &product)) detail::throw_overflow();
+    if (__builtin_mul_overflow(a.units_, detail::WholeNumber(times).value, &product)) detail::throw_overflow();
     return Fixed(product);
   }
-  friend constexpr Fixed operator*(detail::WholeNumber times, Fixed a) { return a * times; }
+  friend constexpr Fixed operator*(std::convertible_to<std::int64_t> auto times, Fixed a) { return a * times; }
   constexpr Fixed& operator+=(Fixed b) { return *this = *this + b; }
   constexpr Fixed& operator-=(Fixed b) { return *this = *this - b; }
-  constexpr Fixed& operator*=(detail::WholeNumber times) { return *this = *this * times; }
+  constexpr Fixed& operator*=(std::convertible_to<std::int64_t> auto times) { return *this = *this * times; }
 
   /// times() and divided_by() round the exact result to `Digits` decimal places.
   template <unsigned Other>

@@ -79,8 +79,8 @@ class Conditions {
 
   /// Returns the time of the journal. `deadline > now()` holds if a timer was set, and `created <= now()` holds too.
   /// While a timer of the checked actors is due or waits for memory, a condition may hold just before its deadline
-  /// instead. One that holds at no time, as a combination of the two may, is checked again when that timer has fired.
-  /// An invariant that calls this function is also checked as time passes, about once per second of the journal.
+  /// instead. One that follows this call and holds at no time is checked again when that timer has fired, except in the
+  /// trial of an upgrade. An invariant that calls this function is also checked about once per second of the journal.
   [[nodiscard]] Time now() const { return sink_.now(); }
   /// Returns the timers of the actor that is being checked or visited, in no particular order.
   [[nodiscard]] std::vector<PendingTimer> pending_timers() const { return sink_.pending_timers(); }

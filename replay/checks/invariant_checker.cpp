@@ -87,7 +87,9 @@ void InvariantChecker::note_saves() {
 void InvariantChecker::note_time(std::int64_t now_ns) {
   constexpr std::int64_t recheck_interval_ns = 1'000'000'000;
   now_ns_ = std::max(now_ns_, now_ns);
-  if (now_ns_ - rechecked_ns_ < recheck_interval_ns) return;
+  // A late timer that traps changes no actor.
+  if (now_ns_ - rechecked_ns_ < recheck_interval_ns && !postponed_invariant()) return;
+
   rechecked_ns_ = now_ns_;
   for (Changes* const changes : {&changed_, &changed_since_idle_}) {
     changes->actors.merge(std::exchange(changes->timed_actors, {}));
@@ -149,32 +151,38 @@ void InvariantChecker::run(const ActorType& type, const std::function<void()>& f
 }
 
 /// While a timer is late, no one time suits both `created <= now()` and `deadline > now()`. This function removes the
-/// conditions that hold just before the deadline. It also removes those that hold at no time, because they may combine
-/// the two forms, and returns the name of one. The timer's commit causes their next check.
+/// conditions that hold just before the deadline. It also removes those that the timer may still repair, and returns
+/// the name of one.
 std::optional<std::string> InvariantChecker::allow_for_late_timers(std::vector<BrokenCondition>& broken,
                                                                    const ActorType& type,
                                                                    const std::function<void()>& function) {
-  const std::int64_t before_ns = time_before_late_timers();
-  if (before_ns == now_ns_) return std::nullopt;
+  const LateTimers late = find_late_timers();
+  if (late.before_ns == now_ns_ && !late.waits_for_memory) return std::nullopt;
 
   const auto evaluate_at = [&](std::int64_t time_ns) {
     return evaluate(type, function, {.time_ns = time_ns, .is_repeated = true});
   };
+  const Evaluation before = evaluate_at(late.before_ns);
   std::set<ConditionId> broken_before;
-  for (const BrokenCondition& each : evaluate_at(before_ns).broken) broken_before.insert(each.id);
-  std::erase_if(broken, [&](const BrokenCondition& each) { return !broken_before.contains(each.id); });
+  for (const BrokenCondition& each : before.broken) broken_before.insert(each.id);
+  std::erase_if(broken, [&](const BrokenCondition& each) {
+    return before.is_complete ? !broken_before.contains(each.id) : before.passed.contains(each.id);
+  });
   if (broken.empty() || receive_) return std::nullopt;
 
-  std::set<ConditionId> one_sided = evaluate_at(now_ns_ - long_time_ns).passed;
-  one_sided.merge(evaluate_at(std::min(now_ns_, INT64_MAX - long_time_ns) + long_time_ns).passed);
-  const auto may_combine = [&](const BrokenCondition& each) {
-    return each.id.second != 0 && !one_sided.contains(each.id);
+  // A condition that holds at some distant time has only one of the two forms, so no timer excuses it. A timer that
+  // waits for memory has lost its deadline, which may be any earlier time.
+  std::set<ConditionId> inexcusable = evaluate_at(std::min(now_ns_, INT64_MAX - long_time_ns) + long_time_ns).passed;
+  if (!late.waits_for_memory) inexcusable.merge(evaluate_at(now_ns_ - long_time_ns).passed);
+  const auto may_recover = [&](const BrokenCondition& each) {
+    return each.id.second != 0 && !inexcusable.contains(each.id);
   };
-  const auto first = std::ranges::find_if(broken, may_combine);
+
+  const auto first = std::ranges::find_if(broken, may_recover);
   if (first == broken.end()) return std::nullopt;
 
   std::string name = first->id.first;
-  std::erase_if(broken, may_combine);
+  std::erase_if(broken, may_recover);
   return name;
 }
 
@@ -204,6 +212,7 @@ InvariantChecker::Evaluation InvariantChecker::evaluate(const ActorType& type, c
   while (open_views_ != 0) close();
 
   if (!failure.empty()) {
+    evaluation_.is_complete = false;
     for (const View& view : views_) detail::LiveObjects::interrupt(view.arena);
     failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
   }
@@ -259,26 +268,24 @@ bool InvariantChecker::has_remote_calls() const {
   return false;
 }
 
-/// Returns the latest time at which no timer of the checked actors was due or waited for memory.
-std::int64_t InvariantChecker::time_before_late_timers() const {
-  if (checked_actor_ != nullptr) return time_before_late_timers(*checked_actor_);
-
-  std::int64_t time_ns = now_ns_;
-  for (const Address& actor : actors_) time_ns = std::min(time_ns, time_before_late_timers(actor));
-  return time_ns;
+InvariantChecker::LateTimers InvariantChecker::find_late_timers() const {
+  LateTimers late{.before_ns = now_ns_};
+  if (checked_actor_ != nullptr) {
+    add_late_timers(*checked_actor_, late);
+  } else {
+    for (const Address& actor : actors_) add_late_timers(actor, late);
+  }
+  return late;
 }
 
-std::int64_t InvariantChecker::time_before_late_timers(const Address& actor) const {
+void InvariantChecker::add_late_timers(const Address& actor, LateTimers& late) const {
   const std::uint32_t index = find(actor);
-  if (index == ShardMemory::none) return now_ns_;
+  if (index == ShardMemory::none) return;
 
-  std::int64_t time_ns = now_ns_;
   for (const TimerSlot& slot : timer_slots_in(host_.shard_of(actor).memory.image(index))) {
-    // A stuck timer has only the time of its next attempt.
-    if (slot.failure().trap == TrapKind::shard_full) time_ns = std::min(time_ns, now_ns_ - long_time_ns);
-    if (slot.session() == 0) time_ns = std::min(time_ns, std::max(slot.deadline_ns, INT64_MIN + 1) - 1);
+    late.waits_for_memory |= slot.failure().trap == TrapKind::shard_full;
+    if (slot.session() == 0) late.before_ns = std::min(late.before_ns, std::max(slot.deadline_ns, INT64_MIN + 1) - 1);
   }
-  return time_ns;
 }
 
 Time InvariantChecker::now() {
@@ -384,7 +391,7 @@ class CheckedReplay final : DeliveryObserver {
     if (!result_.violation) result_.violation = checker_.check();
     if (result_.violation || !is_idle(replayer_.execution()) || checker_.has_remote_calls()) return;
     result_.violation = checker_.check_idle();
-    if (!result_.violation) valid_batch_ = finished_batch_;
+    if (!result_.violation && !checker_.postponed_invariant()) valid_batch_ = finished_batch_;
     is_check_due_ = false;
   }
 
@@ -545,7 +552,7 @@ Result<HistoryCheck> check_history(const DataDirectory& directory, const Applica
     result.incomplete_reason =
         "actors still wait for upgraded(), so they and the invariants across actors were not checked";
   } else if (const auto name = replay->postponed_invariant()) {
-    result.incomplete_reason = fmt::format("invariant \"{}\" is broken at the end, but a timer is still due", *name);
+    result.incomplete_reason = fmt::format("invariant \"{}\" is broken at the end, but a timer is still late", *name);
   } else if (has_diverged) {
     result.incomplete_reason =
         "this build computes other states than the node did, so the node's states were not checked";

@@ -88,9 +88,14 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
     std::int64_t time_ns = 0;
     bool is_repeated = false;
     bool has_read_time = false;
+    bool is_complete = true;
     std::map<std::string, std::size_t> occurrences = {};
     std::vector<BrokenCondition> broken = {};
     std::set<ConditionId> passed = {};  ///< Only if `is_repeated`.
+  };
+  struct LateTimers {
+    std::int64_t before_ns;  ///< The latest time at which no timer was due.
+    bool waits_for_memory = false;
   };
   struct View {
     Arena arena{UndoLog::min_budget_bytes};
@@ -99,8 +104,8 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
 
   [[nodiscard]] std::optional<Violation> check(InvariantFunctions ActorType::* kind, Changes& changes);
   void note_change(const Address& actor);
-  [[nodiscard]] std::int64_t time_before_late_timers() const;
-  [[nodiscard]] std::int64_t time_before_late_timers(const Address& actor) const;
+  [[nodiscard]] LateTimers find_late_timers() const;
+  void add_late_timers(const Address& actor, LateTimers& late) const;
   void run(const ActorType& type, const std::function<void()>& function);
   [[nodiscard]] std::optional<std::string> allow_for_late_timers(std::vector<BrokenCondition>& broken,
                                                                  const ActorType& type,

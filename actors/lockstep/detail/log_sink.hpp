@@ -28,15 +28,15 @@ inline constexpr std::size_t max_log_line_bytes = 512;
 
 namespace detail {
 
-/// fmt prints these types only if the program includes <fmt/chrono.h>. Otherwise lockstep prints them.
+/// lockstep prints these types itself. fmt would need <fmt/chrono.h>, and would use the host's time zone.
 template <class T>
-concept UnformattedTime = (std::is_same_v<std::remove_cvref_t<T>, Time> || std::is_convertible_v<T, Duration>) &&
-                          !fmt::is_formattable<std::remove_cvref_t<T>>::value;
+concept TimeOrDuration = std::is_same_v<std::remove_cvref_t<T>, Time> ||
+                         (std::is_convertible_v<T, Duration> && requires { typename std::remove_cvref_t<T>::period; });
 
 /// Returns what fmt should print for an argument of a log line or of an invariant's details.
 template <class T>
 decltype(auto) printable(T&& value) {
-  if constexpr (!UnformattedTime<T>) {
+  if constexpr (!TimeOrDuration<T>) {
     return std::forward<T>(value);
   } else if constexpr (std::is_convertible_v<T, Duration>) {
     return format_duration(value);
@@ -46,13 +46,13 @@ decltype(auto) printable(T&& value) {
 }
 
 template <class T>
-using Printable = std::conditional_t<UnformattedTime<T>, std::string, T>;
+using Printable = std::conditional_t<TimeOrDuration<T>, std::string, T>;
 
 /// True if formatting a T runs no code of the application and uses no undo log.
 template <class T>
 inline constexpr bool has_pure_formatter =
     std::is_arithmetic_v<T> || std::is_same_v<std::decay_t<T>, char*> || std::is_same_v<std::decay_t<T>, const char*> ||
-    std::is_same_v<T, std::string_view> || std::is_same_v<T, std::string> || UnformattedTime<T>;
+    std::is_same_v<T, std::string_view> || std::is_same_v<T, std::string> || TimeOrDuration<T>;
 
 }  // namespace detail
 

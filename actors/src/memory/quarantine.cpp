@@ -209,9 +209,10 @@ void Quarantine::note_reference(BlockRef block, std::uint64_t offset_in_block) {
   std::uint64_t& lowest = lowest_references_.try_emplace(block.offset(), offset_in_block).first->second;
   lowest = std::min(lowest, offset_in_block);
 
-  // The address of the first element may serve as that of the array.
-  if (offset_in_block == 0) reveal_block(block.offset());
-  if (ends_of_hidden_.contains(block.offset())) unpoison_offsets(block.offset() + offset_in_block, 1);
+  // The handler may read the following elements through this address.
+  const std::uint64_t offset = block.offset() + offset_in_block;
+  const auto end = ends_of_hidden_.find(block.offset());
+  if (end != ends_of_hidden_.end() && offset < end->second) unpoison_offsets(offset, end->second - offset);
 }
 
 void Quarantine::invalidate_block(BlockRef block, std::uint64_t bytes) {

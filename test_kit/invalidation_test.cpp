@@ -207,8 +207,10 @@ std::uint64_t Store::change(Transaction& tx) {
       nest.text.truncate(id);
       nest.numbers.resize(id * id);
       if (id % 3 == 0) nest.item.reset();
-      if (!adds) nests.insert(id % (nests.size() + 1), std::move(nest));
-      return adds ? nest.text.size() : named.erase(text);
+      if (adds) return nest.text.size();
+
+      nests.insert(id % (nests.size() + 1), std::move(nest));
+      return named.erase(text);
     }
     case 6:
       if (nests.empty()) return 0;

@@ -319,6 +319,7 @@ def test_full_target_loses_nothing(is_remote):
         backup = start_backup(node, "dav:bank" if is_remote else f"{mount}/bank", env={"RCLONE_LOW_LEVEL_RETRIES": "1"})
         load(node, 1000)
         backup.wait_for_seq(1000)
+        backup.wait_log("stored the executable")  # A failed upload would free its space.
         fill(f"{mount}/filler")
         load(node, 20_000)
         backup.wait_log("cannot store batches")

@@ -254,7 +254,7 @@ class ExploreCommand {
       fmt::print("note: this run has other limits than the defaults; `--skip limits,full-memory` keeps the defaults\n");
     if (report.failure->kind == "lost_message")
       fmt::print(
-          "note: nothing repeats this handler after its trap; if that is intended, pass `--skip lost-messages`\n");
+          "note: a trap loses a message, and leaves a timer stuck; if that is intended, pass `--skip lost-messages`\n");
     if (report.failure->kind == "crash" && !report.failure->invocation.empty())
       fmt::print("note: to see what the handler printed before it crashed, run `{}`\n",
                  next_command("verify", options_.directory));

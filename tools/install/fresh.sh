@@ -27,6 +27,13 @@ fi
 cp /etc/hosts "$root/etc/"
 install "$micromamba" "$root/usr/bin/micromamba"
 apt-config dump Acquire::http Acquire::https >"$root/etc/apt/apt.conf.d/99host"
+# An installed system also has the security archive. Debian 12 has LLVM 22 only there.
+security=${mirror%/}-security
+if /usr/lib/apt/apt-helper download-file "$security/dists/$suite-security/InRelease" "$LOCKSTEP_CHROOT/InRelease" &>/dev/null; then
+  echo "deb $security $suite-security main" >>"$root/etc/apt/sources.list"
+else
+  echo "dev: $security has no security archive for $suite, so the chroot may lack clang 22" >&2
+fi
 echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/disposable"
 mount --bind "$root" "$root"
 mount -t proc proc "$root/proc"

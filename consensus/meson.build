@@ -4,7 +4,7 @@ consensus_sources = files(
   'engine.cpp',
   'entry.cpp',
 )
-consensus_sources += files('raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
+consensus_sources += files('early_election.cpp', 'raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
 consensus_deps = [base_dep, raft_dep]
 # The engine parses no input, and makes many short calls for each batch. So only its functions with a character array
 # have a stack canary. The precompiled header requires the usual option.
@@ -13,6 +13,7 @@ consensus_lib = static_library('lockstep_consensus', consensus_sources, dependen
 consensus_dep = declare_dependency(link_with: consensus_lib, dependencies: consensus_deps)
 
 consensus_tests = files(
+  'early_election_test.cpp',
   'mutants_test.cpp',
   'raft_engine_test.cpp',
   'raft_rules_test.cpp',

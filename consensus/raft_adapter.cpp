@@ -208,6 +208,21 @@ void RaftAdapter::vote_for(NodeId candidate, Update& update) {
   report_vote(update);
 }
 
+void RaftAdapter::forget_leader() {
+  LOCKSTEP_ASSERT(role() == Role::follower, "only a follower has a leader to forget");
+  auto& leader = raft_.follower_state.current_leader;
+  leader.id = 0;
+  raft_free(std::exchange(leader.address, nullptr));
+}
+
+void RaftAdapter::end_election_timeout() {
+  LOCKSTEP_ASSERT(!leads(), "a leader has no election timeout");
+  if (role() == Role::follower)
+    raft_.follower_state.randomized_election_timeout = 0;
+  else
+    raft_.candidate_state.randomized_election_timeout = 0;
+}
+
 void RaftAdapter::send_commit_index(NodeId peer, Update& update) const {
   const std::optional<Index> matched = match_index(peer);
   const Term term = matched ? term_of(*matched) : 0;

@@ -84,6 +84,10 @@ class RaftAdapter {
   Result<void> deliver_snapshot(NodeId peer, InstallRequest request, Update& update);
   /// Records a vote in the current term, bypassing libraft's voting rules.
   void vote_for(NodeId candidate, Update& update);
+  /// Lets a follower grant votes, as if it had never heard from its leader.
+  void forget_leader();
+  /// Makes the next timeout() start an election. This node must not lead.
+  void end_election_timeout();
   /// Sends `peer` a heartbeat with the commit index. Uses the peer's match index as previous_index, so that the peer's
   /// log consistency check passes.
   void send_commit_index(NodeId peer, Update& update) const;

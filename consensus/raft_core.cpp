@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "consensus/early_election.hpp"
 #include "consensus/raft_adapter.hpp"
 #include "consensus/raft_receiver.hpp"
 #include "lockstep/detail/assert.hpp"
@@ -15,7 +16,7 @@ namespace lockstep::consensus {
 /// through one RaftAdapter. Not thread-safe.
 class RaftCore final : public Engine {
  public:
-  explicit RaftCore(const RaftOptions& options) : options_(options), raft_(options_), receiver_(options_, raft_) {}
+  explicit RaftCore(const RaftOptions& options) : options_(options) {}
 
   Result<void> start(std::uint64_t now_ms, StoredState state, Update& update) override;
   Result<void> receive(std::uint64_t now_ms, Message message, Update& update) override;
@@ -30,6 +31,7 @@ class RaftCore final : public Engine {
   Result<void> transfer(std::uint64_t now_ms, NodeId to, Update& update) override;
   Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) override;
   void hint(std::uint64_t now_ms, Update& update) override;
+  void peer_gone(std::uint64_t now_ms, NodeId peer) override;
   void may_lead(bool allowed) override { raft_.may_lead(allowed); }
   void start_recovery() override;
   void limit_recovery_target(Term term, Index last_index) override;
@@ -56,8 +58,9 @@ class RaftCore final : public Engine {
   void refresh();
 
   RaftOptions options_;
-  RaftAdapter raft_;
-  RaftReceiver receiver_;
+  RaftAdapter raft_{options_};
+  EarlyElection early_election_{options_, raft_};
+  RaftReceiver receiver_{options_, raft_, early_election_};
   Term no_op_term_ = 0;    ///< Last term in which this node became leader.
   Term settled_term_ = 0;  ///< Last term in which this node, as leader, applied an entry of that term.
   /// The node that the log entry at promoted_index_ made a voter, or 0. The next membership change must wait until that
@@ -166,6 +169,8 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
+  early_election_.poll();
+
   // Pass the timeout to libraft even if this node may not campaign. Otherwise libraft would keep following its old
   // leader and deny its vote to others. RaftAdapter drops the resulting vote requests. A sole voter that may not
   // campaign gets no timeout, because it would elect itself without sending any request.
@@ -310,6 +315,14 @@ void RaftCore::hint(std::uint64_t now_ms, Update& update) {
   refresh();
 }
 
+void RaftCore::peer_gone(std::uint64_t now_ms, NodeId peer) {
+  const bool was_leader = status_.role == Role::follower && status_.leader == peer;
+  if (!was_leader || !raft_.begin_call(now_ms)) return;
+
+  early_election_.begin();
+  refresh();
+}
+
 void RaftCore::start_recovery() {
   raft_.start_recovery();
   refresh();
@@ -357,7 +370,8 @@ inline Result<void> RaftCore::finish(Update& update) {
   status_.last_index = raft_.last_index();
   status_.last_term = raft_.term_of(status_.last_index);
   status_.resumed_after_index = receiver_.resumed_after_index();
-  status_.deadline_ms = std::max<std::uint64_t>(raft_timeout(&raft_.state()), raft_.now_ms() + 1);
+  const auto deadline_ms = std::min<std::uint64_t>(raft_timeout(&raft_.state()), early_election_.deadline_ms());
+  status_.deadline_ms = std::max(deadline_ms, raft_.now_ms() + 1);
 }
 
 }  // namespace lockstep::consensus

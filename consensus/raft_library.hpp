@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Version checks, type conversions and RAII wrappers for libraft. Only the raft_* files use them. Not thread-safe.
+/// Version checks, type conversions and RAII wrappers for libraft. Only the engine uses them. Not thread-safe.
 ///
 /// The engine uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
 /// used directly. Any release can change their layout or meaning, so the build links only libraft 0.22.1. Review each
@@ -9,8 +9,8 @@
 ///
 /// * Read: last_stored (the durable index), trail (the compaction point), configuration,
 ///   configuration_uncommitted_index, leader_state.promotee_id, election_timeout and pre_vote.
-/// * Written: voted_for (to let a non-voter vote), candidate_state (to repeat the pre-vote in each term) and tracer (to
-///   disable tracing).
+/// * Written: voted_for (to let a non-voter vote), candidate_state (to repeat the pre-vote in each term), tracer (to
+///   disable tracing), and follower_state.current_leader and both randomized_election_timeout (for an EarlyElection).
 
 #include <span>
 

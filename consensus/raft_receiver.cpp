@@ -100,6 +100,8 @@ Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& u
     update.messages.push_back({peer, VoteReply{raft_.term(), false, request.pre_vote}});
     return {};
   }
+  if (early_election_.outranks(peer, request)) return {};
+
   const std::size_t earlier_messages = update.messages.size();
   if (rules.vote_before_promotion && !is_voter) {
     LOCKSTEP_TRY(vote_before_promotion(peer, request, update));
@@ -113,9 +115,14 @@ Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& u
                             ignores_leader,         request.pre_vote};
     LOCKSTEP_TRY(raft_.deliver(peer, message, update));
   }
-  for (Message& sent : std::span(update.messages).subspan(earlier_messages))
-    if (auto* const reply = std::get_if<VoteReply>(&sent.body))
-      reply->needs_unanimity = reply->granted && below_recovery_target && rules.unanimity_after_loss;
+
+  for (Message& sent : std::span(update.messages).subspan(earlier_messages)) {
+    auto* const reply = std::get_if<VoteReply>(&sent.body);
+    if (reply == nullptr || !reply->granted) continue;
+
+    reply->needs_unanimity = below_recovery_target && rules.unanimity_after_loss;
+    early_election_.give_up();
+  }
   return {};
 }
 

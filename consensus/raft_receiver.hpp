@@ -6,14 +6,16 @@
 
 #include <map>
 
+#include "consensus/early_election.hpp"
 #include "consensus/raft_adapter.hpp"
 
 namespace lockstep::consensus {
 
 class RaftReceiver {
  public:
-  /// `options` and `raft` must outlive this object.
-  RaftReceiver(const RaftOptions& options, RaftAdapter& raft) : options_(options), raft_(raft) {}
+  /// The arguments must outlive this object.
+  RaftReceiver(const RaftOptions& options, RaftAdapter& raft, EarlyElection& early_election)
+      : options_(options), raft_(raft), early_election_(early_election) {}
 
   /// Handles one message. An invalid message changes nothing and returns ErrorCode::corrupt.
   Result<void> receive(Message& message, Update& update);
@@ -61,6 +63,7 @@ class RaftReceiver {
 
   const RaftOptions& options_;
   RaftAdapter& raft_;
+  EarlyElection& early_election_;
   std::uint64_t leader_contact_ms_ = 0;  ///< Time of the last message from a leader.
   Ballot ballot_;
   Index resumed_after_index_ = 0;

@@ -37,6 +37,7 @@ class EngineGroup {
   }
 
   [[nodiscard]] Engine& operator[](NodeId id) { return *nodes_.at(id).engine; }
+  [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
   [[nodiscard]] bool leads(NodeId id) { return (*this)[id].status().role == Role::leader; }
   [[nodiscard]] bool has_leader() {
     return std::ranges::any_of(nodes_, [&](const auto& node) { return leads(node.first); });

@@ -80,6 +80,7 @@ void SimulatedCluster::chaos() {
   if (draw < 30) {
     if (target->up && is_up(nodes_.size() - (nodes_.size() - 1) / 2 + (world_.chance(0.2) ? 0 : 1))) {
       target->crash();
+      report_gone(target->id);
       const bool others_intact =
           std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
       const Index last = target->disk.last_index();
@@ -105,6 +106,8 @@ void SimulatedCluster::chaos() {
     }
   } else if (draw < 80) {
     world_.cut.clear();
+  } else if (draw < 84) {
+    report_gone(target->id);
   } else if (draw < 96) {
     target->slow_us = world_.chance(0.5) ? world_.below(800'000) : 0;
   } else if (target->up) {
@@ -112,6 +115,15 @@ void SimulatedCluster::chaos() {
     target->engine->may_lead(target->may_lead);
   }
   world_.push({world_.now_us + 20'000 + world_.below(400'000), SimulationEvent::chaos});
+}
+
+/// Tells most nodes that the process of `gone` has ended, whether or not it has.
+void SimulatedCluster::report_gone(NodeId gone) {
+  for (auto& node : nodes_) {
+    if (!node->up || world_.chance(0.2)) continue;
+    node->engine->peer_gone(world_.now_ms(), gone);
+    node->process_update({});
+  }
 }
 
 /// Requests a random leadership transfer or membership change. The leader is allowed to reject it.

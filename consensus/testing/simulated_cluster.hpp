@@ -3,7 +3,7 @@
 
 /// Seeded, single-threaded simulation of Raft engines. Injects message delay, loss, duplication and reordering,
 /// partitions (including one-way), crashes with partial writes, slow disks and lost log tails. Also forbids random
-/// nodes to start elections. Checks:
+/// nodes to start elections, and tells nodes that a peer is gone, sometimes wrongly. Checks:
 ///   * Each term has at most one leader and one vote per node.
 ///   * All nodes apply the same entry at each index.
 ///   * Entries reported as durable are on disk.
@@ -32,6 +32,7 @@ class SimulatedCluster {
   void run_until(std::uint64_t until_us);
   void client();
   void chaos();
+  void report_gone(NodeId gone);
   void operate();
   void restore_members();
   void stop_faults();

@@ -225,6 +225,15 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
   divergence_.on_handshake_done(peer, is_log_only);
 }
 
+void Replicator::on_leader_gone(consensus::NodeId leader) {
+  // A leader that switches to a new release returns, with the clients that cannot follow a change of leader.
+  const bool is_upgrading = context_.sequencer.activation().has_value();
+  if (!context_.state.is_working() || is_upgrading) return;
+
+  log(LogLevel::info, "cluster", "the leader, node {}, has closed its connection and accepts no new one", leader);
+  context_.engine.peer_gone(context_.state.now_ms(), leader);
+}
+
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
   if (kind == PeerFrameKind::append_reply) return on_append_reply(peer, LOCKSTEP_TRY(read_append_reply(body)));
   if (kind != PeerFrameKind::append_request) next_maintenance_ns_ = 0;

@@ -137,6 +137,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
 
  private:
   void on_connected(consensus::NodeId peer, bool is_log_only) override;
+  void on_leader_gone(consensus::NodeId leader) override;
   [[nodiscard]] Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
                                       std::span<const std::byte> body) override;
   [[nodiscard]] Result<void> on_append_reply(consensus::NodeId peer, const consensus::AppendReply& reply);

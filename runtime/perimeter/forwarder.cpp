@@ -427,7 +427,8 @@ void Forwarder::dispatch(LinkRef link) {
     return close(*link);
   }
 
-  const bool may_connect = route_ == Route::to_leader && !link->origin && now_.steady_ns >= link->attempt_ns;
+  const bool is_due = link->leader_id != leader_ || now_.steady_ns >= link->attempt_ns;
+  const bool may_connect = route_ == Route::to_leader && !link->origin && is_due;
   if (may_connect && !link->turn.is_queued()) to_connect_.push(*link, turn_taker_of(link->holder.usage));
   next_check_ns_ = std::min(next_check_ns_, now_.steady_ns + waiting_check_interval_ns);
   copy(*link);
@@ -449,6 +450,8 @@ void Forwarder::end_handshake(Link& link) {
 void Forwarder::connect_to_leader(LinkRef link) {
   const HostAddresses& hosts = leader_host_->addresses();
   if (!hosts && leader_host_->is_refreshing()) return;
+
+  link->leader_id = leader_;
   if (!hosts) return note_failed_attempt(*link);
 
   const Result<io::ConnectionId> id = network_.connect({(*hosts)[failed_attempts_ % hosts->size()], leader_port_});
@@ -460,7 +463,6 @@ void Forwarder::connect_to_leader(LinkRef link) {
   link->leader_key = leader_key_;
   link->stage = Stage::connecting;
   link->leader.id = *id;
-  link->leader_id = leader_;
   link->attempt_ns = now_.steady_ns + connect_timeout_ns;
   by_socket_.emplace(*id, link);
   wants_poll_ = true;
@@ -470,6 +472,7 @@ void Forwarder::connect_to_leader(LinkRef link) {
 void Forwarder::note_failed_attempt(Link& link) {
   link.stage = Stage::waiting;
   link.attempt_ns = now_.steady_ns + retry_interval_ns;
+  next_check_ns_ = std::min(next_check_ns_, now_.steady_ns + waiting_check_interval_ns);
   ++failed_attempts_;
   if (leader_host_) leader_host_->refresh();
 }

@@ -138,7 +138,7 @@ class Forwarder final : public io::Network {
     TurnLink<Link> turn = {};
     ForwardedReplyDecoder replies = {};
     std::optional<io::Endpoints> origin = {};  ///< Set if a follower has forwarded the connection.
-    std::uint64_t leader_id = 0;               ///< The member to which `leader` connects.
+    std::uint64_t leader_id = 0;               ///< The member of the latest attempt to connect.
     HashSecret leader_key = {};                ///< That member's key for a ForwardingHeader.
     std::int64_t wait_until_ns = 0;
     std::int64_t attempt_ns = 0;      ///< When the next attempt to connect may start, or the current one times out.

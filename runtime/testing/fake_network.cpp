@@ -230,6 +230,11 @@ void PeerFabric::unplug(Node node, bool notify_peers) {
     }
 }
 
+void PeerFabric::reset_all() {
+  for (const SocketPair& connection : connections_)
+    for (const auto& socket : connection) socket->peer_gone = true;
+}
+
 void PeerFabric::stall_one(std::int64_t for_ns) {
   if (const SocketPair* ends = random_connection()) (*ends)[random_() % 2]->stalled_until_ns = now_ns() + for_ns;
 }

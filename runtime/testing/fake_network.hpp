@@ -118,6 +118,8 @@ class PeerFabric {
   void reset_one() { reset_random(false); }
   /// Like reset_one(), but also truncates the in-flight data at a random byte.
   void tear_one() { reset_random(true); }
+  /// Resets all connections on both sides, as a firewall does that has lost its table.
+  void reset_all();
   /// Stalls delivery at one end of a random connection.
   void stall_one(std::int64_t for_ns);
   void set_delay_us(std::uint64_t limit) { delay_us_ = limit; }

@@ -45,6 +45,15 @@ inline const Application& campaign_application() {
   return application<bank::Branch, Register>();
 }
 
+/// Makes a starting member forward its clients to the leader.
+inline void put_behind_one_address(SimulatedMembers& members, NodeConfig& config) {
+  config.forward = true;
+  config.listen = fmt::format("10.0.0.{}:7070", config.cluster_node);
+  config.allow_anonymous = true;
+  config.perimeters = 1;  // Only the first thread's network reaches the other members.
+  members.fabric().add_native_port(static_cast<std::uint32_t>(config.cluster_node - 1), config.listen);
+}
+
 class ClusterCampaign {
  public:
   ClusterCampaign(const Application& application, std::uint64_t seed, EngineFaults faults = {},

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests that clients behind one address keep exactly-once execution and linearizability under random faults.
 #include <doctest/doctest.h>
-#include <fmt/format.h>
 
 #include <cstdint>
 
@@ -11,23 +10,13 @@ namespace lockstep::forwarding_simulation_test {
 
 using namespace lockstep::testing;
 
-void found_behind_one_address(SimulatedMembers& members, std::uint64_t seed) {
-  members.before_starts([&members](NodeConfig& config) {
-    config.forward = true;
-    config.listen = fmt::format("10.0.0.{}:7070", config.cluster_node);
-    config.allow_anonymous = true;
-    config.perimeters = 1;  // Only the first thread's network reaches the other members.
-    members.fabric().add_native_port(static_cast<std::uint32_t>(config.cluster_node - 1), config.listen);
-  });
-  members.found(3, seed);
-}
-
 TEST_CASE("clients of a load balancer lose and repeat nothing under crashes and partitions") {
   std::uint64_t forwarded_replies = 0;
   for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 6); ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(campaign_application(), 0, seed);
-    found_behind_one_address(members, seed);
+    members.before_starts([&members](NodeConfig& config) { put_behind_one_address(members, config); });
+    members.found(3, seed);
     TestClients test_clients(members, 3, seed, 3);
     test_clients.use_load_balancer(seed);
     FaultInjector injector(members, seed, [&](std::uint32_t member) { test_clients.on_member_crash(member); });

@@ -7,8 +7,8 @@ sim_dep = declare_dependency(link_with: sim_lib, dependencies: sim_deps)
 sanitized = get_option('b_sanitize') != 'none'
 
 # Each NAME_test.cpp is a separate Meson test, so that they run in parallel.
-short_simulations = ['backup_simulation', 'blocking_simulation', 'cluster_snapshots', 'crash_simulation', 'fenced_members',
-  'forwarding_simulation', 'live_query_simulation', 'local_faults', 'member_health',
+short_simulations = ['backup_simulation', 'blocking_simulation', 'cluster_snapshots', 'crash_simulation', 'failover_simulation',
+  'fenced_members', 'forwarding_simulation', 'live_query_simulation', 'local_faults', 'member_health',
   'membership_simulation', 'redis_reads', 'session_simulation', 'stream_simulation']
 long_simulations = ['cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation', 'link_simulation',
   'shadow_simulation', 'upgrade_simulation']

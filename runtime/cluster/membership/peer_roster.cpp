@@ -42,7 +42,8 @@ void PeerRoster::update() {
   context_.peers.set_local_state({.is_empty = context_.sequencer.end().index == 0,
                                   .has_leader_contact = follows_leader,
                                   .leads = status.role == consensus::Role::leader,
-                                  .is_log_only = context_.is_log_only});
+                                  .is_log_only = context_.is_log_only,
+                                  .leader = status.leader});
   if (!membership_changed_) return;
   membership_changed_ = false;
   if (membership_.newest() == nullptr) return;  // The log has no membership yet, so keep the configured peers.

@@ -10,6 +10,15 @@
 
 namespace lockstep::cluster {
 
+namespace {
+
+/// A probe is a quick dial to a leader that has closed its connection. One failure proves little: it may be a second
+/// reset, or one wrong address of several. Not only a refusal counts, because a proxy accepts and then closes.
+constexpr unsigned probes_of_leader = 3;
+constexpr std::int64_t probe_interval_ns = 2'000'000;
+
+}  // namespace
+
 void DialList::set(const std::vector<io::Endpoint>& endpoints) {
   std::vector<Target> old = std::exchange(targets_, {});
   for (const io::Endpoint& at : endpoints) {
@@ -104,6 +113,7 @@ void PeerMesh::set_local_state(const State& state) {
   self_.hello.is_log_only = state.is_log_only ? 1 : 0;
   self_.accepts_non_members = !state.has_leader_contact && !state.leads;
   dials_all_ = !state.has_leader_contact;
+  leader_ = state.leader;
 }
 
 void PeerMesh::send_removal_notice(Connection& connection) {
@@ -174,8 +184,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   connection->id = id;
   connection->channel = std::make_unique<PeerChannel>(self_, side, nonce, dialed);
   connection->connected = side == PeerSide::acceptor;
-  connection->handshake_deadline_ns = now_ns_ + options_.handshake_timeout_ns;
-  connection->last_received_ns = connection->last_sent_ns = now_ns_;
+  connection->created_ns = connection->last_received_ns = connection->last_sent_ns = now_ns_;
   return connection;
 }
 
@@ -215,11 +224,12 @@ void PeerMesh::disconnect() {
 }
 
 bool PeerMesh::dials(const Peer& peer) const {
-  return !is_disconnected_ && !peer.is_non_member && (peer.address.node > self_.hello.node || dials_all_);
+  if (is_disconnected_ || peer.is_non_member) return false;
+  return peer.address.node > self_.hello.node || dials_all_ || peer.probes_left != 0;
 }
 
 std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
-  if (peer.address.node > self_.hello.node) return peer.dial_at_ns;
+  if (peer.address.node > self_.hello.node || peer.probes_left != 0) return peer.dial_at_ns;
   return std::max(peer.dial_at_ns, peer.lost_ns + options_.reverse_dial_delay_ns);
 }
 
@@ -266,7 +276,7 @@ void PeerMesh::evict_strangers() {
 
 [[gnu::always_inline]] inline void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::accepted) return accept(event.connection);
-  if (event.kind == io::NetworkEventKind::closed) return closed(event);
+  if (event.kind == io::NetworkEventKind::closed) return closed(event, handler);
   Connection* const connection = find(event.connection);
   if (connection == nullptr) return;  // Already closing.
   if (event.kind == io::NetworkEventKind::connected) connection->connected = true;
@@ -352,6 +362,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
   if (Peer* const peer = owner(connection); peer != nullptr) {
     peer->dial_at_ns = now_ns_ + options_.dial_again_ns;
     peer->lost_ns = now_ns_;
+    peer->probes_left = 0;
     return std::move(peer->connection);
   }
   const auto at = std::ranges::find(unauthenticated_, &connection, [](const auto& incoming) { return incoming.get(); });
@@ -406,25 +417,48 @@ void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
   closing_.push_back(detach(connection));
 }
 
-[[gnu::noinline]] void PeerMesh::closed(const io::NetworkEvent& event) {
-  if (Connection* const connection = find(event.connection); connection != nullptr) {
-    const bool was_dialed = connection->connected && owner(*connection) != nullptr;
-    if (!event.data.empty())
-      log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
-    else if (was_dialed && !connection->channel->is_open())
-      log_fault(*connection, "peer rejected the handshake; see its log for the reason");
-    (void)detach(*connection);
-  }
+[[gnu::noinline]] void PeerMesh::closed(const io::NetworkEvent& event, PeerHandler& handler) {
   std::erase_if(closing_, [&](const auto& connection) { return connection->id == event.connection; });
+  Connection* const connection = find(event.connection);
+  if (connection == nullptr) return;
+
+  Peer* const peer = owner(*connection);
+  const bool is_dial = peer != nullptr && !connection->channel->is_open();
+  const bool is_probe = is_dial && peer->probes_left != 0;
+  if (!event.data.empty())
+    log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
+  else if (is_dial && connection->connected && !is_probe)
+    log_fault(*connection, "peer rejected the handshake; see its log for the reason");
+
+  const unsigned probes_left = peer != nullptr ? probes_after_close(*peer) : 0;
+  (void)detach(*connection);
+  if (probes_left != 0) {
+    peer->probes_left = probes_left;
+    peer->dial_at_ns = now_ns_ + probe_interval_ns;
+  } else if (is_probe && peer->address.node == leader_) {
+    handler.on_leader_gone(leader_);
+  }
+}
+
+/// Returns the probes that remain if the other end has just closed the connection with `peer`.
+unsigned PeerMesh::probes_after_close(const Peer& peer) const {
+  if (peer.address.node != leader_) return 0;
+  if (!peer.connection->channel->is_open()) return peer.probes_left == 0 ? 0 : peer.probes_left - 1;
+
+  // A leader that closes each new connection is dialed only at the usual rate.
+  const bool has_lasted = now_ns_ >= peer.connection->created_ns + options_.dial_again_ns;
+  return has_lasted ? probes_of_leader : 0;
+}
+
+std::int64_t PeerMesh::timeout_ns(const Connection& connection) const {
+  return connection.channel->is_open() ? connection.last_received_ns + options_.silence_ns
+                                       : connection.created_ns + options_.handshake_timeout_ns;
 }
 
 void PeerMesh::drop_silent() {
   std::vector<Connection*> silent;
   const auto look = [&](Connection* connection) {
-    if (connection == nullptr) return;
-    const bool late = connection->channel->is_open() ? connection->last_received_ns + options_.silence_ns <= now_ns_
-                                                     : connection->handshake_deadline_ns <= now_ns_;
-    if (late) silent.push_back(connection);
+    if (connection != nullptr && timeout_ns(*connection) <= now_ns_) silent.push_back(connection);
   };
   for (const Peer& peer : peers_) look(peer.connection.get());
   for (const auto& incoming : unauthenticated_) look(incoming.get());
@@ -526,8 +560,7 @@ std::int64_t PeerMesh::deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
   const auto look = [&](const Connection& connection) {
     const bool is_open = connection.channel->is_open();
-    earliest = std::min(earliest,
-                        is_open ? connection.last_received_ns + options_.silence_ns : connection.handshake_deadline_ns);
+    earliest = std::min(earliest, timeout_ns(connection));
     // No keepalive is due while a send is in flight.
     if (is_open && !connection.sending) earliest = std::min(earliest, connection.last_sent_ns + options_.keepalive_ns);
   };

@@ -6,6 +6,7 @@
 /// * The node with the lower ID dials, and retries until it connects.
 /// * A leader dials every peer, because a lagging peer's membership may not list the leader yet.
 /// * A node without a leader dials every peer and admits any node with the key, because its membership may be stale.
+/// * A follower whose leader has closed the connection dials it at once, to learn whether its process is gone.
 /// * A peer is dialed at the address that it last advertised, and at those in the configuration and in the log.
 /// * A removed member receives only a removal notice, after authentication.
 /// * A peer that lacks the hash secret receives it after authentication, before any other frame.
@@ -93,6 +94,9 @@ class PeerHandler {
   /// Called when the handshake with `peer` completes, before any Raft message is sent to it. If `is_log_only`, the peer
   /// does not apply the log and will send no state hashes.
   virtual void on_connected(consensus::NodeId /*peer*/, bool /*is_log_only*/) {}
+  /// Called if the leader has closed its connection, and then its host has turned away several new ones. A reset alone,
+  /// or a silent host, does not cause a call.
+  virtual void on_leader_gone(consensus::NodeId /*leader*/) {}
   /// `body` is valid only during the call. An error closes the connection.
   [[nodiscard]] virtual Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
                                               std::span<const std::byte> body) = 0;
@@ -146,6 +150,7 @@ class PeerMesh {
     bool has_leader_contact = true;  ///< Another node is known to be the leader.
     bool leads = false;
     bool is_log_only = false;
+    consensus::NodeId leader = 0;  ///< The last known one, or 0.
   };
   void set_local_state(const State& state);
   /// Sets the hash secret for later handshakes.
@@ -195,7 +200,7 @@ class PeerMesh {
     bool sending = false;
     bool connected = false;
     bool is_removed = false;  ///< The peer left the cluster; close once the output is sent.
-    std::int64_t handshake_deadline_ns = 0;
+    std::int64_t created_ns = 0;
     std::int64_t last_received_ns = 0;
     std::int64_t last_sent_ns = 0;
   };
@@ -214,6 +219,7 @@ class PeerMesh {
     /// such failures are not logged until handshake_timeout_ns after this time.
     std::int64_t first_failure_ns = 0;
     std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
+    unsigned probes_left = 0;    ///< The dials that must still fail before this leader counts as gone.
     bool is_non_member = false;  ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     bool has_other_libm = false;  ///< As of the last connection.
@@ -237,13 +243,15 @@ class PeerMesh {
   /// Assigns the connection to its peer and returns the peer. For a removed member, sends a notice and returns null.
   Peer* attach(Connection& incoming);
   void send_removal_notice(Connection& connection);
+  [[nodiscard]] std::int64_t timeout_ns(const Connection& connection) const;
   [[nodiscard]] bool dials(const Peer& peer) const;
   [[nodiscard]] std::int64_t dial_due_ns(const Peer& peer) const;
   void finish_handshake(Peer& peer);
   [[nodiscard]] bool should_log(LoggedFault& logged, std::string_view fault) const;
   void log_fault(const Connection& connection, std::string_view fault);
   void drop(Connection& connection, const std::string& why);
-  void closed(const io::NetworkEvent& event);
+  void closed(const io::NetworkEvent& event, PeerHandler& handler);
+  [[nodiscard]] unsigned probes_after_close(const Peer& peer) const;
   /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);
   void run_maintenance();
@@ -263,6 +271,7 @@ class PeerMesh {
   std::span<const io::NetworkEvent> events_;  ///< Found by has_work(), for the next poll().
   bool has_output_ = false;
   std::uint64_t accepted_ = 0;
+  consensus::NodeId leader_ = 0;
   bool dials_all_ = false;
   bool is_disconnected_ = false;
   std::vector<Peer> peers_;

@@ -144,6 +144,11 @@ class Engine {
   /// Appends batches and returns the index of the first. Fails with `busy` unless this node is the leader.
   virtual Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) = 0;
 
+  /// Appends `count` batches that this node has already stored and committed, and of which `last` is the newest. It
+  /// costs far less than submit(). The node must be the only member, be settled, and have committed its whole log.
+  /// Afterwards, entry() and mark() know no entry before `last`.
+  virtual Result<void> submit_committed(std::uint64_t now_ms, Index count, const Descriptor& last, Update& update) = 0;
+
   /// Proposes a membership that adds, removes or changes the role of at most one member, and returns the entry's index.
   /// Any number of addresses may change. A new voter must join as a learner and catch up before promotion. Only the
   /// leader can become the sole voter. One or two voters tolerate no failure.

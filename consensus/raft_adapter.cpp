@@ -139,6 +139,28 @@ Result<Index> RaftAdapter::append_batches(std::span<const Descriptor> batches, U
   return first;
 }
 
+/// libraft reads only the terms and types of the entries. Its output, a request to store them, is ignored.
+Result<void> RaftAdapter::append_committed(Index count, const Descriptor& last, Update& update) {
+  constexpr const char* what = "cannot append committed batches";
+  lent_entries_.assign(count, {term(), RAFT_COMMAND, {const_cast<Descriptor*>(&last), sizeof last}, this});
+  raft_event submit{};
+  submit.type = RAFT_SUBMIT;
+  submit.time = now_ms_;
+  submit.submit.entries = lent_entries_.data();
+  submit.submit.n = static_cast<unsigned>(count);
+  raft_update ignored{};
+  if (raft_step(&raft_, &submit, &ignored) != 0) return stop(what);
+
+  const Entry entry = batch_entry(term(), last);
+  log_.reset(last_index());
+  log_.replace_from(last_index(), {&entry, 1});
+
+  raft_event persisted{};
+  persisted.type = RAFT_PERSISTED_ENTRIES;
+  persisted.persisted_entries.index = last_index();
+  return step(persisted, what, update);
+}
+
 Result<Index> RaftAdapter::append(std::span<const Entry> entries, const char* what, Update& update) {
   const Index first = raft_last_index(&raft_) + 1;
   RaftEntries submitted(entries);

@@ -24,6 +24,7 @@ class RaftCore final : public Engine {
   Result<void> installed(std::uint64_t now_ms, Update& update) override;
   Result<void> timeout(std::uint64_t now_ms, Update& update) override;
   Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) override;
+  Result<void> submit_committed(std::uint64_t now_ms, Index count, const Descriptor& last, Update& update) override;
   Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) override;
   Result<void> applied(std::uint64_t now_ms, Index index, Update& update) override;
   [[nodiscard]] Result<SnapshotMark> mark(Index index) const override;
@@ -188,6 +189,16 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   return first;
 }
 
+Result<void> RaftCore::submit_committed(std::uint64_t now_ms, Index count, const Descriptor& last, Update& update) {
+  LOCKSTEP_TRY(raft_.begin_call(now_ms));
+  LOCKSTEP_ASSERT(status_.settled && raft_.membership().size() == 1 && status_.commit_index == status_.last_index,
+                  "only the sole member may commit batches itself, and only after its whole log");
+  LOCKSTEP_ASSERT(count != 0, "submit_committed() requires at least one batch");
+
+  LOCKSTEP_TRY(raft_.append_committed(count, last, update));
+  return finish(update);
+}
+
 Result<void> RaftCore::check_change(const Membership& next) const {
   constexpr auto reject = [](ErrorCode code, std::string_view why) {
     return fail(code, fmt::format("cannot change membership: {}", why));
@@ -245,6 +256,8 @@ Result<void> RaftCore::applied(std::uint64_t now_ms, Index index, Update& update
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_ASSERT(index <= raft_.commit_index() && !raft_.is_installing(),
                   "applied entries must be committed, with no snapshot installation pending");
+  // The entries that submit_committed() has dropped are batches of a settled leader, which need no action.
+  applied_index_ = std::max(applied_index_, std::min(index, raft_.log().first_index() - 1));
   while (applied_index_ < index) {
     const Entry& entry = raft_.log().at(++applied_index_);
     if (raft_.leads() && entry.term == raft_.term()) settled_term_ = entry.term;

@@ -390,6 +390,28 @@ TEST_CASE("a sole voter that may have lost unsynced entries starts and leads") {
   CHECK(group[1].status().commit_index == index);
 }
 
+TEST_CASE("a sole voter takes the batches that it has committed itself in one step") {
+  LoneEngine engine(bootstrap_state(voters(1)));
+  const Update started = engine.timeout();
+  engine.persisted(started.appends.back().ticket);
+  engine.applied(engine.status().commit_index);
+  const Index before = engine.status().last_index;
+
+  const Descriptor last{.batch = before + 1000, .digest = {}};
+  CHECK(engine.submit_committed(1000, last).empty());
+  CHECK(engine.status().commit_index == last.batch);
+  CHECK(engine.status().durable_index == last.batch);
+  CHECK(engine.status().last_term == engine.status().term);
+  CHECK(engine->entry(last.batch)->descriptor == last);
+
+  for (const Index applied : {before + 500, last.batch}) {
+    engine.applied(applied);
+    CHECK(engine.status().applied_index == applied);
+  }
+  CHECK(engine->mark(last.batch));
+  CHECK(engine.submit(1).appends.front().first_index == last.batch + 1);
+}
+
 TEST_CASE("the engine is deterministic") {
   const auto run = [] {
     EngineGroup group({});

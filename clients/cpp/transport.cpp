@@ -201,8 +201,10 @@ std::size_t Transport::read_shared(std::span<std::byte> into) {
     channel_ = std::move(*accepted);
   }
   std::size_t got = channel_->read(into);
-  // Reading the socket discards wakeups, and shows whether the node has gone. A spinning client does that only rarely.
-  if (got == 0 && (!spins_ || ++idle_reads_ % 4096 == 0)) {
+  idle_reads_ = got == 0 ? idle_reads_ + 1 : 0;
+  // Reading the socket discards wakeups, and shows whether the node has gone. A spinning client does that only after a
+  // long silence.
+  if (got == 0 && (!spins_ || idle_reads_ % 4096 == 0)) {
     std::byte wakeups[64];
     read_raw(wakeups);
     static_cast<void>(request_wakeup());

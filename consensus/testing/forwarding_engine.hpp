@@ -37,6 +37,9 @@ class ForwardingEngine : public Engine {
   Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) override {
     return pass(now_ms, update, [&](Update& own) { return inner_->submit(now_ms, batches, own); });
   }
+  Result<void> submit_committed(std::uint64_t now_ms, Index count, const Descriptor& last, Update& update) override {
+    return pass(now_ms, update, [&](Update& own) { return inner_->submit_committed(now_ms, count, last, own); });
+  }
   Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) override {
     return pass(now_ms, update, [&](Update& own) { return inner_->change_membership(now_ms, membership, own); });
   }

@@ -62,6 +62,9 @@ class LoneEngine {
     REQUIRE(engine_->submit(now_ms_, descriptors, update_));
     return std::exchange(update_, {});
   }
+  Update submit_committed(Index count, const Descriptor& last) {
+    return of(engine_->submit_committed(now_ms_, count, last, update_));
+  }
   Update timeout() {
     now_ms_ = std::max(now_ms_, status().deadline_ms);
     return of(engine_->timeout(now_ms_, update_));

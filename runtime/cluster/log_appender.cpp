@@ -61,7 +61,7 @@ bool LogAppender::persist_initial_log(const consensus::StoredState& stored) {
 int LogAppender::commit_ahead() {
   BatchPool& pool = context_.pool;
   const consensus::Index before = submitted_;
-  if (!actions_.empty() || pool.committed().read() != before) return 0;
+  if (!actions_.empty() || pool.committed().read() != before || !context_.engine.status().settled) return 0;
   while (has_sealed()) {
     if (has_unappended()) append_committed();
     const BatchView batch = pool.view(submitted_ + 1);
@@ -69,7 +69,6 @@ int LogAppender::commit_ahead() {
     const bool needs_engine = batch.header->schema_id == 0 || is_skip(batch);
     if (needs_engine) break;
     ++submitted_;
-    committed_ahead_ = submitted_;
     has_unappended_ = true;
     pool.publish_committed(submitted_);
   }
@@ -78,24 +77,24 @@ int LogAppender::commit_ahead() {
 
 [[gnu::noinline]] void LogAppender::append_committed() {
   LOCKSTEP_ASSERT(context_.is_standalone, "a member must not commit ahead of the Raft engine");
-  const BatchView batch = context_.pool.hashed_view(committed_ahead_);
+  const BatchView batch = context_.pool.hashed_view(submitted_);
   has_unappended_ = false;
-  sealed_.push_back(descriptor_of(*batch.header));
+  ahead_ = {ahead_.count + 1, descriptor_of(*batch.header)};
   uncommitted_.front() = position_after(*batch.header);
-  context_.writer.set_commit_index(committed_ahead_ - 1);
+  context_.writer.set_commit_index(submitted_ - 1);
   context_.writer.append(batch, context_.engine.status().term);
   context_.pool.release(context_.writer.released_index());
 }
 
 std::span<const consensus::Descriptor> LogAppender::take_sealed() {
+  LOCKSTEP_ASSERT(ahead_.count == 0 && !has_unappended_, "the engine must get the batches in order");
+  sealed_.clear();
   for (; has_sealed(); ++submitted_) {
     const BatchHeader& batch = context_.pool.header(submitted_ + 1);
     sealed_.push_back(descriptor_of(batch));
     uncommitted_.push_back(position_after(batch));
   }
-  taken_.clear();
-  if (!sealed_.empty()) std::swap(taken_, sealed_);
-  return taken_;
+  return sealed_;
 }
 
 void LogAppender::adopt_last_batch() {
@@ -116,10 +115,6 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     const bool needs_sync_first = context_.writer.durability() == Durability::write &&
                                   action.append.entries.front().kind != EntryKind::batch && batches.empty();
     if (needs_sync_first) sync_before_sending_ = first;
-    if (first <= committed_ahead_) {
-      action.placed = committed_ahead_ + 1 - first;
-      action.conflicts_truncated = true;
-    }
     const bool was_received = !batches.empty() && first >= first_batch && first - first_batch < batches.size();
     if (was_received) {
       const auto received = std::span(batches).subspan(first - first_batch, action.append.entries.size());

@@ -29,6 +29,10 @@ class LogAppender {
     int count = 0;
     consensus::Ticket newest = 0;
   };
+  struct BatchesAhead {
+    consensus::Index count = 0;
+    consensus::Descriptor last;
+  };
 
   /// Creates an appender for a recovered log that is known to be committed up to `committed`. All later batches, up to
   /// the sequencer's last one, must already be in the batch pool. `executed` is the last batch that this node executed
@@ -38,11 +42,9 @@ class LogAppender {
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
-  /// Returns true if take_sealed() has batches to return.
-  [[nodiscard]] bool has_unsubmitted() const { return has_sealed() || !sealed_.empty(); }
   /// Returns true if the sequencer has completed a batch that this class has not seen.
   [[nodiscard]] bool has_sealed() const { return context_.pool.sealed() != submitted_; }
-  /// Commits the sealed batches ahead of the engine, which later takes several in one call. Requires a standalone
+  /// Commits the sealed batches ahead of the engine, which later takes them all in one call. Requires a standalone
   /// node with Durability::none. Stops at a batch that needs the engine. Returns the number of batches. The journal has
   /// room for the last one, but has not taken it yet, so that it can be executed first.
   int commit_ahead();
@@ -50,7 +52,9 @@ class LogAppender {
   /// Appends that last batch. If has_unappended(), call it before anything else uses the journal writer.
   void append_committed();
   /// Returns the number of batches that append_committed() has appended, and that the engine lacks.
-  [[nodiscard]] std::size_t batches_ahead() const { return sealed_.size(); }
+  [[nodiscard]] consensus::Index batches_ahead() const { return ahead_.count; }
+  /// Returns those batches. The caller must give them to the engine, before any from take_sealed().
+  [[nodiscard]] BatchesAhead take_ahead() { return std::exchange(ahead_, {}); }
   /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft. The
   /// result is valid until the next call.
   [[nodiscard]] std::span<const consensus::Descriptor> take_sealed();
@@ -149,12 +153,11 @@ class LogAppender {
   /// With Durability::write, this leader's latest no-op or membership. It is sent only once it is synced here. After
   /// a power cut, the most recent log could otherwise be that of a node whose vote is needed, but which cannot lead.
   consensus::Index sync_before_sending_ = 0;
-  consensus::Index truncated_to_ = 0;     ///< Last batch that the latest truncation kept.
-  consensus::Index submitted_ = 0;        ///< Index of the last batch added to the Raft log.
-  consensus::Index committed_ahead_ = 0;  ///< The last batch that commit_ahead() has taken.
+  consensus::Index truncated_to_ = 0;  ///< Last batch that the latest truncation kept.
+  consensus::Index submitted_ = 0;     ///< Index of the last batch added to the Raft log.
   bool has_unappended_ = false;
-  std::vector<consensus::Descriptor> sealed_;  ///< The batches for the next take_sealed().
-  std::vector<consensus::Descriptor> taken_;
+  BatchesAhead ahead_;
+  std::vector<consensus::Descriptor> sealed_;  ///< The result of take_sealed().
   /// The points at which Raft may still truncate the journal: the end of the last committed batch and of each later
   /// one.
   std::deque<JournalPosition> uncommitted_;

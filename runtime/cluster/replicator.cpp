@@ -89,20 +89,10 @@ int Replicator::do_work(const Now& now) {
   return was_full || !is_steady_ ? done + completions : done;
 }
 
-/// Gives the journal and the engine what was committed ahead of them. The engine takes a few batches at a time. One
-/// call for each would delay every request, and one for each journal write would delay a request for long.
+/// Gives the journal the batch that was committed ahead of it. The engine learns of it in the next duty cycle.
 [[gnu::noinline]] void Replicator::log_committed(const Now& now) {
-  constexpr std::size_t batches_per_step = 8;
   appender_.append_committed();
   postpone_maintenance(now);
-
-  const bool has_time_for_engine =
-      appender_.batches_ahead() >= batches_per_step && !appender_.has_sealed() && awaits_input(now);
-  if (has_time_for_engine) {
-    submit_to_engine();
-    run_actions();
-    report_durable();
-  }
   deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
 }
 
@@ -199,7 +189,14 @@ inline bool Replicator::awaits_followers(const Now& now) const {
 }
 
 [[gnu::always_inline]] inline int Replicator::submit_sealed() {
-  return appender_.has_unsubmitted() ? submit_to_engine() : 0;
+  const int committed = appender_.batches_ahead() != 0 ? submit_committed() : 0;
+  return committed + (appender_.has_sealed() ? submit_to_engine() : 0);
+}
+
+[[gnu::noinline]] int Replicator::submit_committed() {
+  const auto [count, last] = appender_.take_ahead();
+  accept(context_.engine.submit_committed(context_.state.now_ms(), count, last, update_));
+  return static_cast<int>(count);
 }
 
 [[gnu::noinline, gnu::flatten, gnu::no_stack_protector]] int Replicator::submit_to_engine() {

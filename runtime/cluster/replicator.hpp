@@ -166,6 +166,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] std::uint64_t timeout_ms() const;
   void check_timeout();
   int submit_sealed();
+  int submit_committed();
   int submit_to_engine();
   int report_durable();
   int publish_commit(const Now& now);

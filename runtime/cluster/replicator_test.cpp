@@ -54,6 +54,9 @@ class ScriptedEngine final : public Engine {
     status_.applied_index = index;
     return give(update);
   }
+  Result<void> submit_committed(std::uint64_t, Index, const consensus::Descriptor&, Update&) override {
+    return fail(ErrorCode::usage, "a member must not commit batches itself");
+  }
   Result<Index> submit(std::uint64_t, std::span<const consensus::Descriptor> batches, Update& update) override {
     const Index first = status_.last_index + 1;
     Append append{++ticket, first, {}};

@@ -4,10 +4,14 @@
 /// Keeps the CPU time of a thread's longest recent poll. Unlike elapsed time, it does not depend on other processes.
 ///
 /// Reading a thread's CPU clock is a system call, so the runner reads it at most once in `interval_ns`, between two
-/// polls. Each sample therefore exceeds its longest poll by up to that interval. One writer, and any number of readers.
+/// polls. Each sample therefore exceeds its longest poll by up to that interval. A thread that spins through short
+/// polls reads the clock even less often, and takes the elapsed time of those polls for their CPU time.
+///
+/// One writer, and any number of readers.
 
 #include <algorithm>
 #include <cstdint>
+#include <utility>
 
 #include "base/metrics.hpp"
 
@@ -19,8 +23,18 @@ class PollMeter {
   static constexpr std::int64_t long_poll_ns = 10'000'000;
   static constexpr std::int64_t window_ns = 1'000'000'000;
 
-  /// Records that the thread has used `cpu_ns` since its previous sample.
-  void add(std::int64_t steady_ns, std::int64_t cpu_ns) {
+  /// Offers an interval in which the thread has not slept. Returns true if it needs no sample.
+  [[nodiscard]] bool skip(std::int64_t elapsed_ns) {
+    const bool has_only_short_polls = elapsed_ns < 2 * interval_ns;
+    if (!has_only_short_polls || skipped_ns_ >= max_skipped_ns) return false;
+
+    skipped_ns_ += elapsed_ns;
+    return true;
+  }
+
+  /// Records that the thread has used `lap_ns` of CPU time since its previous sample.
+  void add(std::int64_t steady_ns, std::int64_t lap_ns) {
+    const std::int64_t cpu_ns = lap_ns - std::exchange(skipped_ns_, 0);
     if (steady_ns >= window_end_ns_) {
       previous_ns_ = current_ns_;
       current_ns_ = 0;
@@ -37,6 +51,10 @@ class PollMeter {
   [[nodiscard]] std::uint64_t long_polls() const { return long_polls_.value(); }
 
  private:
+  /// Bounds the error if other threads took some of the skipped time.
+  static constexpr std::int64_t max_skipped_ns = 10'000'000;
+
+  std::int64_t skipped_ns_ = 0;
   std::int64_t window_end_ns_ = 0;
   std::int64_t current_ns_ = 0;
   std::int64_t previous_ns_ = 0;

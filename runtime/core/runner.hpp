@@ -135,6 +135,7 @@ class Runner {
   std::uint64_t calls_ = 0;
   PollMeter polls_;
   std::int64_t measure_at_ns_ = INT64_MAX;
+  std::uint64_t sleeps_at_measurement_ = 0;
   std::int64_t busy_until_ns_ = INT64_MIN;
   // The runner releases the agents by storing a call's number. The standby acquires them by exchanging that number for
   // `taken_over`, and releases them again by setting is_returned_.

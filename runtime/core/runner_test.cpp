@@ -66,6 +66,22 @@ TEST_CASE("a long poll is counted once, and is reported for one to two windows")
   CHECK(meter.long_polls() == 1);
 }
 
+TEST_CASE("a spinning thread takes few samples, and still measures a long poll") {
+  constexpr std::int64_t interval_ns = PollMeter::interval_ns;
+  PollMeter meter;
+  std::int64_t skipped = 0;
+  while (skipped != 100 && meter.skip(interval_ns)) ++skipped;
+  CHECK(skipped == 10);
+  meter.add(0, (skipped + 1) * interval_ns);
+  CHECK(meter.longest_ns() == interval_ns);
+
+  CHECK(meter.skip(interval_ns));
+  CHECK_FALSE(meter.skip(20 * interval_ns));
+  meter.add(0, 21 * interval_ns);
+  CHECK(meter.longest_ns() == 20 * interval_ns);
+  CHECK(meter.long_polls() == 1);
+}
+
 TEST_CASE("no wakeup is lost between two runners") {
   constexpr std::uint64_t passes = 20'000;
   SystemClock clock;

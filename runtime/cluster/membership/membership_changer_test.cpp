@@ -40,6 +40,9 @@ class StubEngine final : public Engine {
   Result<Index> submit(std::uint64_t, std::span<const consensus::Descriptor>, Update&) override {
     return unexpected_call();
   }
+  Result<void> submit_committed(std::uint64_t, Index, const consensus::Descriptor&, Update&) override {
+    return unexpected_call();
+  }
   Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
   Result<void> applied(std::uint64_t, Index, Update&) override { return unexpected_call(); }
   [[nodiscard]] Result<SnapshotMark> mark(Index) const override { return unexpected_call(); }

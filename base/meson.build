@@ -19,6 +19,7 @@ base_sources = files(
   'histogram.cpp',
   'ipc_channel.cpp',
   'json_writer.cpp',
+  'siphash.cpp',
   'state_digest.cpp',
   'text.cpp',
 )

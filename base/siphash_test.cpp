@@ -22,4 +22,27 @@ TEST_CASE("SipHash-1-3 matches the reference vectors") {
   }
 }
 
+template <std::size_t key_bytes>
+void check_each_key() {
+  constexpr std::uint32_t untouched = 7;
+  for (std::size_t count = 0; count <= 40; ++count) {
+    std::vector<std::byte> keys(count * key_bytes);
+    for (std::size_t i = 0; i < keys.size(); ++i) keys[i] = static_cast<std::byte>(i * 37 + count);
+    std::vector<std::uint32_t> hashes(count + 1, untouched);
+
+    siphash13_each<key_bytes>(test_hash_secret, keys, hashes.data());
+    for (std::size_t i = 0; i < count; ++i) {
+      const std::uint64_t expected = siphash13(test_hash_secret, std::span(keys).subspan(i * key_bytes, key_bytes));
+      CHECK(hashes[i] == static_cast<std::uint32_t>(expected));
+    }
+    CHECK(hashes.back() == untouched);
+  }
+}
+
+TEST_CASE("keys that are hashed together get the hashes that they get alone") {
+  check_each_key<4>();
+  check_each_key<8>();
+  check_each_key<16>();
+}
+
 }  // namespace lockstep::siphash_test

@@ -43,7 +43,7 @@ class HashBuckets {
   /// Returns the key of the hash function. The table must be non-empty, or prepare_insert() must have been called.
   [[nodiscard]] const HashSecret& secret() const { return directory().secret; }
   /// Returns the head of the chain for `hash`. The table must be non-empty, or prepare_insert() must have been called.
-  [[nodiscard]] const BlockRef& chain(std::uint32_t hash) const { return bucket(hash & mask_for(hash)); }
+  [[nodiscard]] const BlockRef& chain(std::uint32_t hash) const { return bucket(index_for(hash)); }
   [[nodiscard]] BlockRef first() const { return size_ == 0 ? BlockRef{} : chain(first_hash_); }
   /// Returns the node after `ref` in iteration order, or null.
   [[nodiscard]] BlockRef next(BlockRef ref) const {
@@ -69,7 +69,14 @@ class HashBuckets {
   [[nodiscard]] const HashDirectory& directory() const { return *block_at<HashDirectory>(directory_); }
   [[nodiscard]] const BlockRef* segments() const { return directory().segments; }
   [[nodiscard]] const BlockRef& bucket(std::uint32_t index) const {
-    return block_at<BlockRef>(segments()[segment_of(index)])[index_in_segment(index)];
+    const std::uint64_t slot = index;  // The compiler then knows that no sum wraps around.
+    return block_at<BlockRef>(segments()[segment_of(slot)])[index_in_segment(slot)];
+  }
+  /// Returns `hash & mask_for(hash)`, in fewer steps.
+  [[nodiscard]] std::uint32_t index_for(std::uint32_t hash) const {
+    const std::uint32_t wide_mask = UINT32_MAX >> std::countl_zero(buckets_ | 1U);
+    const std::uint32_t index = hash & wide_mask;
+    return index < buckets_ ? index : hash & wide_mask >> 1U;
   }
   [[nodiscard]] std::uint32_t mask_for(std::uint32_t hash) const { return bucket_mask(hash, buckets_); }
   [[nodiscard]] const BlockRef& split_point(std::uint32_t index) const;

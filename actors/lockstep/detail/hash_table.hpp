@@ -30,7 +30,7 @@ class HashTable {
     std::uint32_t hash = 0;
   };
 
-  using Place = Position;  ///< The result of a search, which has the key's hash even if the key is absent.
+  using Place = Position;  ///< The result of a search. It has the key's hash if the key is absent.
 
   [[nodiscard]] static constexpr std::size_t block_bytes() { return entry_offset() + sizeof(Entry); }
   [[nodiscard]] static Entry& entry(BlockRef ref) {
@@ -38,22 +38,16 @@ class HashTable {
   }
   [[nodiscard]] std::size_t size() const { return buckets_.size(); }
 
-  [[nodiscard]] Position find(Key key) const {
+  [[nodiscard]] Position find(Key key) const { return position_of(find_place(key)); }
+  [[nodiscard, gnu::always_inline]] Place find_place(Key key) const {
     if (size() == 0) return {};
     if (!found_entries.empty()) {
       const BlockRef found = found_entries.candidate(identity(), Traits::hash(key));
-      if (!found.is_null() && has_key(found, key)) return {found, node(found).hash};
+      if (!found.is_null() && has_key(found, key)) return {found};
     }
-
-    const std::uint32_t hash = hash_of(key);
-    BlockRef ref = buckets_.chain(hash);
-    for (; !ref.is_null(); ref = node(ref).next) {
-      if (node(ref).hash == hash && Traits::equal(key_of(ref), key)) break;
-    }
-    return {ref, hash};
+    return search(key);
   }
-  [[nodiscard]] Place find_place(Key key) const { return find(key); }
-  [[nodiscard]] static Position position_of(Place found) { return found; }
+  [[nodiscard]] static Position position_of(Place found) { return position(found.ref); }
   /// Returns the first entry after `key` in iteration order. `key` may be absent.
   [[nodiscard]] Position upper_bound(Key key) const {
     if (size() == 0) return {};
@@ -71,9 +65,10 @@ class HashTable {
   /// Searches for all keys together, one load at a time, and adds their entries to found_entries.
   void run_probes(std::span<const std::remove_cvref_t<Key>> keys) const {
     std::uint32_t hashes[probe_group_size];
+    hash_each(keys, hashes);
+
     const BlockRef* slots[probe_group_size];
     for (std::size_t i = 0; i != keys.size(); ++i) {
-      hashes[i] = hash_of(keys[i]);
       slots[i] = &buckets_.chain(hashes[i]);
       prefetch_line(slots[i]);
     }
@@ -140,6 +135,21 @@ class HashTable {
   [[nodiscard]] const void* identity() const { return &buckets_.secret(); }
   [[nodiscard]] std::uint32_t hash_of(Key key) const {
     return static_cast<std::uint32_t>(Traits::keyed_hash(buckets_.secret(), key));
+  }
+  void hash_each(std::span<const std::remove_cvref_t<Key>> keys, std::uint32_t* hashes) const {
+    if constexpr (IsHashedAsBytes<K> && IsVectorKeySize<sizeof(K)>) {
+      siphash13_each<sizeof(K)>(buckets_.secret(), std::as_bytes(keys), hashes);
+    } else {
+      for (const Key key : keys) *hashes++ = hash_of(key);
+    }
+  }
+  [[nodiscard]] Place search(Key key) const {
+    const std::uint32_t hash = hash_of(key);
+    BlockRef ref = buckets_.chain(hash);
+    for (; !ref.is_null(); ref = node(ref).next) {
+      if (node(ref).hash == hash && Traits::equal(key_of(ref), key)) break;
+    }
+    return {ref, hash};
   }
   [[nodiscard]] static Position position(BlockRef ref) { return {ref, ref.is_null() ? 0 : node(ref).hash}; }
 

@@ -101,6 +101,7 @@ struct KeyTraits {
                 "lockstep: a key must be a number, an enum, a Fixed, a String, or an aggregate of these");
   /// A key with a `mutable` member is copied, so that its comparisons cannot write to the state.
   using Arg = std::conditional_t<sizeof(K) <= 16 || has_mutable_member<K>(), K, const K&>;
+  static constexpr bool is_hashed_as_bytes = !has_floats<K>;
 
   [[nodiscard]] static Arg view(const K& key) { return key; }
   [[nodiscard]] static K make(Arg key) { return key; }
@@ -207,6 +208,10 @@ struct KeyTraits<K> {
 
 template <class K>
 using KeyArg = typename KeyTraits<K>::Arg;
+
+/// True if keyed_hash() is the SipHash of the key's own bytes.
+template <class K>
+concept IsHashedAsBytes = KeyTraits<K>::is_hashed_as_bytes;
 
 template <class K>
 inline constexpr bool is_text_key = std::is_same_v<KeyArg<K>, std::string_view>;

@@ -91,4 +91,14 @@ template <class Word>
   return state.finish();
 }
 
+/// The sizes of keys that siphash13_each() takes.
+template <std::size_t key_bytes>
+concept IsVectorKeySize = key_bytes == 4 || key_bytes == 8 || key_bytes == 16;
+
+/// Hashes each `key_bytes` of `keys`, and stores the low halves of the results in `hashes`, which must have room for
+/// them. It hashes four keys at a time if the CPU has AVX2 or AVX-512. The results are the same on every CPU.
+template <std::size_t key_bytes>
+  requires IsVectorKeySize<key_bytes>
+void siphash13_each(const HashSecret& secret, std::span<const std::byte> keys, std::uint32_t* hashes);
+
 }  // namespace lockstep

@@ -39,7 +39,7 @@ using UserData = lockstep::Array<std::uint64_t, 8>;
 inline constexpr std::size_t largest_batch = 4096;
 inline constexpr std::uint64_t default_window = 1'000'000;
 /// The ledger refuses transfers while the stream `history` holds this many.
-inline constexpr std::uint64_t largest_backlog = 250'000;
+inline constexpr std::uint64_t largest_backlog = 80'000;
 
 inline UInt128 to_number(const Wide& wide) {
   return UInt128{wide.high()} << 64U | wide.low();
@@ -93,7 +93,8 @@ struct Ledger {
   UInt128 window_start = 0;  ///< One more than the highest ID that has left the window.
   std::uint64_t window_size = default_window;
   /// Has the lowest entries of `transfers`, in order. Its capacity exceeds the largest backlog and one more batch.
-  lockstep::HeldStream<64U << 20U, Posted> history;
+  /// A stream copies up to a quarter of its capacity when it grows, so a larger one would delay a request for longer.
+  lockstep::HeldStream<16U << 20U, Posted> history;
 
   void on(const Open& m, lockstep::Context& cx) {
     if (m.accounts()->size() > largest_batch) return cx.refuse<Refused>(Reason::BatchTooLarge);

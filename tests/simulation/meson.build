@@ -83,7 +83,7 @@ foreach name, cases : sanitized ? {} : {
     env: fill_heap + ['LOCKSTEP_SEEDS=6'], suite: 'end_to_end', priority: 10)
 endforeach
 # The suite `simulation` runs only the first seeds of these.
-foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44}
+foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44, 'failover': 24}
   test(name + '_campaign', simulation_test, args: '-sf=*/@0@_simulation_test.cpp'.format(name), timeout: 600, suite: 'campaign',
     env: (name == 'crash' ? [] : fill_heap) + ['LOCKSTEP_SEEDS=@0@'.format(seeds)])
 endforeach

@@ -25,6 +25,14 @@ def shutdown_transfers_leadership(cluster):
         )
 
 
+def killed_leader_is_replaced_without_a_timeout(cluster):
+    """Requires the 60 s election timeout on all members."""
+    killed = cluster.leader()
+    cluster.kill(killed)
+    cluster.leader(seconds=50)
+    cluster.start(killed)
+
+
 def status_reports_quorum(cluster):
     admins = cluster.admins()
     compared = run(lockstep, "cluster", "compare", *[f"http://{admin}" for admin in admins])
@@ -86,6 +94,7 @@ def test_leader_kills_under_load(new_cluster):
             cluster.leader()
             cluster.start(killed)
         shutdown_transfers_leadership(cluster)
+        killed_leader_is_replaced_without_a_timeout(cluster)
         client.finish()
     cluster.wait_converged()
     status_reports_quorum(cluster)

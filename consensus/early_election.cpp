@@ -26,9 +26,15 @@ void EarlyElection::begin() {
   end_ms_ = raft_.now_ms() + 2 * std::uint64_t{options_.election_timeout_ms};
 }
 
+void EarlyElection::give_up() {
+  if (is_running()) has_given_up_ = true;
+  due_ms_ = never;
+}
+
 void EarlyElection::poll() {
+  has_given_up_ = false;  // A timeout starts a new pre-vote.
+  if (!is_running()) due_ms_ = never;
   if (raft_.now_ms() < due_ms_) return;
-  if (!is_running()) return give_up();
 
   due_ms_ = raft_.now_ms() + pre_vote_interval_ms;
   raft_.end_election_timeout();
@@ -44,8 +50,10 @@ bool EarlyElection::outranks(NodeId candidate, const VoteRequest& request) const
 
 /// A new term means that some node has won its pre-vote.
 bool EarlyElection::is_running() const {
-  const bool has_news = raft_.term() != term_ || leader_of(raft_.state()) != 0;
-  return due_ms_ != never && raft_.now_ms() < end_ms_ && !has_news && options_.pre_vote && raft_.may_campaign();
+  if (due_ms_ == never || raft_.now_ms() >= end_ms_) return false;
+
+  const bool has_new_term_or_leader = raft_.term() != term_ || leader_of(raft_.state()) != 0;
+  return !has_new_term_or_leader && options_.pre_vote && raft_.may_campaign();
 }
 
 }  // namespace lockstep::consensus

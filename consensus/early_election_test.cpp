@@ -22,7 +22,7 @@ struct Voters : EngineGroup {
   void isolate_leader() {
     for (NodeId id = 2; id <= count; ++id) cut(1, id);
   }
-  void report_leader_gone(NodeId id) { (*this)[id].peer_gone(now_ms(), 1); }
+  void report_leader_gone(NodeId id) { (*this)[id].leader_gone(now_ms(), 1); }
 
   NodeId count;
   Term term = 0;
@@ -81,8 +81,8 @@ TEST_CASE("a follower that may not lead only votes in an early election") {
 
 TEST_CASE("the loss of another follower starts no election") {
   Voters group(3);
-  group[2].peer_gone(group.now_ms(), 3);
-  group[1].peer_gone(group.now_ms(), 3);
+  group[2].leader_gone(group.now_ms(), 3);
+  group[1].leader_gone(group.now_ms(), 3);
   CHECK(group[2].status().leader == 1);
   CHECK(group.leads(1));
 }
@@ -93,7 +93,7 @@ TEST_CASE("of two early pre-votes that cross, only that of the lower ID is grant
   const auto start_pre_vote = [](LoneEngine& engine) {
     const Status& status = engine.status();
     engine.receive(1, AppendRequest{status.term, status.last_index, status.last_term, 0, {}});
-    engine->peer_gone(engine.now_ms(), 1);
+    engine->leader_gone(engine.now_ms(), 1);
     return engine.timeout();
   };
   const auto from_two = sent<VoteRequest>(start_pre_vote(two), 3);
@@ -102,6 +102,10 @@ TEST_CASE("of two early pre-votes that cross, only that of the lower ID is grant
   CHECK(two.receive(3, from_three).messages.empty());
   CHECK(sent<VoteReply>(three.receive(2, from_two), 2).granted);
   CHECK(three.status().deadline_ms >= RaftOptions().election_timeout_ms);
+
+  const Term term = three.status().term;
+  three.receive(1, VoteReply{term + 1, true, true});
+  CHECK(three.status().term == term);
 }
 
 }  // namespace lockstep::early_election_test

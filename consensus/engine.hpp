@@ -179,8 +179,8 @@ class Engine {
 
   /// Reports that the process of `peer` has ended. If that is this node's leader, the node no longer waits for the
   /// election timeout before it votes and campaigns. A wrong report is safe. It deposes the leader only if a quorum
-  /// makes it.
-  virtual void peer_gone(std::uint64_t now_ms, NodeId peer) = 0;
+  /// of voters gets the same report.
+  virtual void leader_gone(std::uint64_t now_ms, NodeId peer) = 0;
 
   /// Sets whether this node may start elections. It may not, for example, while repairing its journal. Passing false
   /// does not make a current leader step down: use transfer().

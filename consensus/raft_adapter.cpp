@@ -140,7 +140,7 @@ Result<Index> RaftAdapter::append_batches(std::span<const Descriptor> batches, U
 }
 
 /// libraft reads only the terms and types of the entries. Its output, a request to store them, is ignored.
-Result<void> RaftAdapter::append_committed(Index count, const Descriptor& last, Update& update) {
+Result<void> RaftAdapter::append_stored(Index count, const Descriptor& last, Update& update) {
   constexpr const char* what = "cannot append committed batches";
   lent_entries_.assign(count, {term(), RAFT_COMMAND, {const_cast<Descriptor*>(&last), sizeof last}, this});
   raft_event submit{};
@@ -149,7 +149,7 @@ Result<void> RaftAdapter::append_committed(Index count, const Descriptor& last, 
   submit.submit.entries = lent_entries_.data();
   submit.submit.n = static_cast<unsigned>(count);
   raft_update ignored{};
-  if (raft_step(&raft_, &submit, &ignored) != 0) return stop(what);
+  if (const int failed = raft_step(&raft_, &submit, &ignored); failed != 0) return error_of(failed, what);
 
   const Entry entry = batch_entry(term(), last);
   log_.reset(last_index());

@@ -77,7 +77,7 @@ class RaftAdapter {
   Result<Index> append_batches(std::span<const Descriptor> batches, Update& update);
   Result<Index> append(std::span<const Entry> entries, const char* what, Update& update);
   /// See Engine::submit_committed().
-  Result<void> append_committed(Index count, const Descriptor& last, Update& update);
+  Result<void> append_stored(Index count, const Descriptor& last, Update& update);
   /// Notifies libraft that the membership entry at `index` is committed.
   Result<void> commit_membership(Index index, Update& update);
   /// Discards the log entries that `snapshot` covers, except the last `trailing` ones.

@@ -32,7 +32,7 @@ class RaftCore final : public Engine {
   Result<void> transfer(std::uint64_t now_ms, NodeId to, Update& update) override;
   Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) override;
   void hint(std::uint64_t now_ms, Update& update) override;
-  void peer_gone(std::uint64_t now_ms, NodeId peer) override;
+  void leader_gone(std::uint64_t now_ms, NodeId peer) override;
   void may_lead(bool allowed) override { raft_.may_lead(allowed); }
   void start_recovery() override;
   void limit_recovery_target(Term term, Index last_index) override;
@@ -195,7 +195,7 @@ Result<void> RaftCore::submit_committed(std::uint64_t now_ms, Index count, const
                   "only the sole member may commit batches itself, and only after its whole log");
   LOCKSTEP_ASSERT(count != 0, "submit_committed() requires at least one batch");
 
-  LOCKSTEP_TRY(raft_.append_committed(count, last, update));
+  LOCKSTEP_TRY(raft_.append_stored(count, last, update));
   return finish(update);
 }
 
@@ -328,7 +328,7 @@ void RaftCore::hint(std::uint64_t now_ms, Update& update) {
   refresh();
 }
 
-void RaftCore::peer_gone(std::uint64_t now_ms, NodeId peer) {
+void RaftCore::leader_gone(std::uint64_t now_ms, NodeId peer) {
   const bool was_leader = status_.role == Role::follower && status_.leader == peer;
   if (!was_leader || !raft_.begin_call(now_ms)) return;
 

@@ -153,7 +153,7 @@ Result<void> RaftReceiver::vote_before_promotion(NodeId peer, const VoteRequest&
 
 Result<void> RaftReceiver::on(NodeId peer, const VoteReply& reply, Update& update) {
   if (options_.rules.votes_for_candidates_only && raft_.role() != Role::candidate) return {};
-  if (!raft_.may_campaign()) return {};
+  if (!raft_.may_campaign() || (reply.pre_vote && early_election_.has_given_up())) return {};
   const bool is_held = reply.needs_unanimity || (raft_.needs_unanimity() && options_.rules.unanimity_after_loss);
   if (!reply.granted || !is_held) LOCKSTEP_TRY(deliver_vote(peer, reply, update));
   return reply.granted && raft_.role() == Role::candidate ? count_vote(peer, reply, update) : Result<void>{};

@@ -64,8 +64,8 @@ class ForwardingEngine : public Engine {
       return Result<void>{};
     });
   }
-  void peer_gone(std::uint64_t now_ms, NodeId peer) override {
-    inner_->peer_gone(now_ms, peer);
+  void leader_gone(std::uint64_t now_ms, NodeId peer) override {
+    inner_->leader_gone(now_ms, peer);
     status_ = inner_->status();
   }
   void may_lead(bool allowed) override { inner_->may_lead(allowed); }

@@ -121,7 +121,7 @@ void SimulatedCluster::chaos() {
 void SimulatedCluster::report_gone(NodeId gone) {
   for (auto& node : nodes_) {
     if (!node->up || world_.chance(0.2)) continue;
-    node->engine->peer_gone(world_.now_ms(), gone);
+    node->engine->leader_gone(world_.now_ms(), gone);
     node->process_update({});
   }
 }

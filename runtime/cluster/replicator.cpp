@@ -224,11 +224,12 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
 
 void Replicator::on_leader_gone(consensus::NodeId leader) {
   // A leader that switches to a new release returns, with the clients that cannot follow a change of leader.
-  const bool is_upgrading = context_.sequencer.activation().has_value();
+  const bool has_switched_first = context_.engine.status().term == term_before_switch_;
+  const bool is_upgrading = context_.sequencer.activation() || has_switched_first;
   if (!context_.state.is_working() || is_upgrading) return;
 
   log(LogLevel::info, "cluster", "the leader, node {}, has closed its connection and accepts no new one", leader);
-  context_.engine.peer_gone(context_.state.now_ms(), leader);
+  context_.engine.leader_gone(context_.state.now_ms(), leader);
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
@@ -579,7 +580,7 @@ int Replicator::compact_engine_log() {
   const consensus::Index applied = context_.engine.status().applied_index;
   if (applied < compacted_index_ + remembered) return 0;
   auto mark = context_.engine.mark(applied);
-  if (!mark) return 0;  // The entry at `applied` is not durable yet.
+  if (!mark) return 0;  // The entry at `applied` is not durable yet, or the engine has already dropped it.
 
   compacted_index_ = applied;
   context_.may_send_snapshot = false;

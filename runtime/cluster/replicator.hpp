@@ -111,9 +111,11 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
                                                 std::span<const std::byte> payload, const OperatorName& ordered_by);
 
   [[nodiscard]] UpgradeGroup& upgrades() { return upgrades_; }
-  /// Starts no election before the monotonic time `until_ns`, unless a leader appears first. Call before do_work().
+  /// Starts no election before the monotonic time `until_ns`, unless a leader appears first. Call before do_work(),
+  /// on a follower that has just switched to a new release.
   void defer_election(std::int64_t until_ns) {
     no_election_until_ms_ = static_cast<std::uint64_t>(until_ns / 1'000'000);
+    term_before_switch_ = stored_.vote.term;
   }
 
   /// Returns true while appends are paused because the disk has no space for the next segment.
@@ -208,6 +210,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::int64_t earliest_hint_ns_ = 0;
   std::uint64_t no_election_until_ms_ = 0;
+  consensus::Term term_before_switch_ = 0;  ///< See defer_election().
   using Standing = std::tuple<consensus::Role, consensus::Term, consensus::NodeId, bool>;
   [[nodiscard]] static Standing standing_of(const consensus::Status& status) {
     return {status.role, status.term, status.leader, status.settled};

@@ -75,7 +75,7 @@ class ScriptedEngine final : public Engine {
   }
   void hint(std::uint64_t, Update&) override { ++hints; }
   void may_lead(bool) override {}
-  void peer_gone(std::uint64_t, consensus::NodeId) override {}
+  void leader_gone(std::uint64_t, consensus::NodeId) override {}
   void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Membership& membership() const override { return membership_; }

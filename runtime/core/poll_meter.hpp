@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps the CPU time of a thread's longest recent poll. Unlike elapsed time, it does not depend on other processes.
+/// Keeps the CPU time of a thread's longest recent poll. Unlike elapsed time, it does not grow with other processes.
 ///
 /// Reading a thread's CPU clock is a system call, so the runner reads it at most once in `interval_ns`, between two
-/// polls. Each sample therefore exceeds its longest poll by up to that interval. A thread that spins through short
-/// polls reads the clock even less often, and takes the elapsed time of those polls for their CPU time.
+/// polls. A sample can therefore exceed its longest poll by up to that interval. A thread that spins through short
+/// polls skips some readings, and subtracts their elapsed time. If it was preempted in them, the sample is too low.
 ///
 /// One writer, and any number of readers.
 
@@ -23,7 +23,7 @@ class PollMeter {
   static constexpr std::int64_t long_poll_ns = 10'000'000;
   static constexpr std::int64_t window_ns = 1'000'000'000;
 
-  /// Offers an interval in which the thread has not slept. Returns true if it needs no sample.
+  /// Call instead of add() if the thread has not slept since the last call. If it returns false, call add() too.
   [[nodiscard]] bool skip(std::int64_t elapsed_ns) {
     const bool has_only_short_polls = elapsed_ns < 2 * interval_ns;
     if (!has_only_short_polls || skipped_ns_ >= max_skipped_ns) return false;
@@ -52,7 +52,7 @@ class PollMeter {
 
  private:
   /// Bounds the error if other threads took some of the skipped time.
-  static constexpr std::int64_t max_skipped_ns = 10'000'000;
+  static constexpr std::int64_t max_skipped_ns = 4'000'000;
 
   std::int64_t skipped_ns_ = 0;
   std::int64_t window_end_ns_ = 0;

@@ -71,7 +71,7 @@ TEST_CASE("a spinning thread takes few samples, and still measures a long poll")
   PollMeter meter;
   std::int64_t skipped = 0;
   while (skipped != 100 && meter.skip(interval_ns)) ++skipped;
-  CHECK(skipped == 10);
+  CHECK(skipped == 4);
   meter.add(0, (skipped + 1) * interval_ns);
   CHECK(meter.longest_ns() == interval_ns);
 

@@ -52,7 +52,7 @@ class StubEngine final : public Engine {
   void hint(std::uint64_t, Update&) override {}
   [[nodiscard]] const Entry* entry(Index) const override { return nullptr; }
   void may_lead(bool) override {}
-  void peer_gone(std::uint64_t, consensus::NodeId) override {}
+  void leader_gone(std::uint64_t, consensus::NodeId) override {}
   void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Membership& membership() const override { return membership_; }

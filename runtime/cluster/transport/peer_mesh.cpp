@@ -12,9 +12,10 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// A probe is a quick dial to a leader that has closed its connection. One failure proves little: it may be a second
-/// reset, or one wrong address of several. Not only a refusal counts, because a proxy accepts and then closes.
-constexpr unsigned probes_of_leader = 3;
+/// A probe is a quick dial to a leader that has closed its connection. The leader is gone if this many probes fail, and
+/// at least one at each of its addresses. One failure may be a second reset. Not only a refusal counts, because a proxy
+/// accepts and then closes.
+constexpr std::size_t min_probes = 3;
 constexpr std::int64_t probe_interval_ns = 2'000'000;
 
 }  // namespace
@@ -43,6 +44,8 @@ Result<io::Endpoint> DialList::next(std::int64_t now_ns) {
     else if (all.empty() && &target == &targets_.back())
       return std::unexpected(hosts.error());
   }
+
+  size_ = all.size();
   auto chosen =
       std::ranges::find_if(all, [&](const io::Endpoint& at) { return std::ranges::count(tried_, at.text()) == 0; });
   if (chosen == all.end()) {
@@ -225,11 +228,11 @@ void PeerMesh::disconnect() {
 
 bool PeerMesh::dials(const Peer& peer) const {
   if (is_disconnected_ || peer.is_non_member) return false;
-  return peer.address.node > self_.hello.node || dials_all_ || peer.probes_left != 0;
+  return peer.address.node > self_.hello.node || dials_all_ || peer.failed_probes;
 }
 
 std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
-  if (peer.address.node > self_.hello.node || peer.probes_left != 0) return peer.dial_at_ns;
+  if (peer.address.node > self_.hello.node || peer.failed_probes) return peer.dial_at_ns;
   return std::max(peer.dial_at_ns, peer.lost_ns + options_.reverse_dial_delay_ns);
 }
 
@@ -247,11 +250,13 @@ void PeerMesh::dial(Peer& peer) {
     return;
   }
   if (peer.first_failure_ns == 0) peer.first_failure_ns = now_ns_;
-  const bool awaits_lookup =
-      !at && at.error().code == ErrorCode::busy && now_ns_ < peer.first_failure_ns + options_.handshake_timeout_ns;
+  const bool is_resolving = !at && at.error().code == ErrorCode::busy;
+  const bool awaits_lookup = is_resolving && now_ns_ < peer.first_failure_ns + options_.handshake_timeout_ns;
   if (!awaits_lookup && should_log(peer.logged, connection.error().message))
     log(LogLevel::warning, "cluster", "node {}: {}", peer.address.node, connection.error().message);
-  peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
+
+  if (!is_resolving) peer.failed_probes.reset();
+  peer.dial_at_ns = now_ns_ + (peer.failed_probes ? probe_interval_ns : options_.dial_again_ns);
 }
 
 /// Each member has a connection of its own, so only strangers share slots.
@@ -362,7 +367,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
   if (Peer* const peer = owner(connection); peer != nullptr) {
     peer->dial_at_ns = now_ns_ + options_.dial_again_ns;
     peer->lost_ns = now_ns_;
-    peer->probes_left = 0;
+    peer->failed_probes.reset();
     return std::move(peer->connection);
   }
   const auto at = std::ranges::find(unauthenticated_, &connection, [](const auto& incoming) { return incoming.get(); });
@@ -385,6 +390,7 @@ void PeerMesh::finish_handshake(Peer& peer) {
     send(peer.address.node, PeerFrameKind::client_addresses, std::as_bytes(std::span(text)));
   }
   peer.logged.fault.clear();
+  peer.failed_probes.reset();
   const bool had_other_libm = std::exchange(peer.has_other_libm, peer.connection->channel->has_other_libm());
   if (peer.has_other_libm && !had_other_libm)
     log(LogLevel::warning, "cluster",
@@ -423,31 +429,34 @@ void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
   if (connection == nullptr) return;
 
   Peer* const peer = owner(*connection);
-  const bool is_dial = peer != nullptr && !connection->channel->is_open();
-  const bool is_probe = is_dial && peer->probes_left != 0;
+  const std::optional<std::size_t> failed_probes = peer != nullptr ? peer->failed_probes : std::nullopt;
+  const bool is_rejected = peer != nullptr && connection->connected && !connection->channel->is_open();
   if (!event.data.empty())
     log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
-  else if (is_dial && connection->connected && !is_probe)
+  else if (is_rejected && !failed_probes)
     log_fault(*connection, "peer rejected the handshake; see its log for the reason");
 
-  const unsigned probes_left = peer != nullptr ? probes_after_close(*peer) : 0;
-  (void)detach(*connection);
-  if (probes_left != 0) {
-    peer->probes_left = probes_left;
-    peer->dial_at_ns = now_ns_ + probe_interval_ns;
-  } else if (is_probe && peer->address.node == leader_) {
-    handler.on_leader_gone(leader_);
-  }
+  const std::unique_ptr<Connection> ended = detach(*connection);
+  if (peer == nullptr || peer->address.node != leader_) return;
+
+  if (ended->channel->is_open())
+    start_probes(*peer, now_ns_ - ended->created_ns);
+  else if (failed_probes)
+    continue_probes(*peer, *failed_probes + 1, handler);
 }
 
-/// Returns the probes that remain if the other end has just closed the connection with `peer`.
-unsigned PeerMesh::probes_after_close(const Peer& peer) const {
-  if (peer.address.node != leader_) return 0;
-  if (!peer.connection->channel->is_open()) return peer.probes_left == 0 ? 0 : peer.probes_left - 1;
+/// A leader that closes each new connection is probed slowly, but still before it dials this node itself.
+void PeerMesh::start_probes(Peer& leader, std::int64_t connection_age_ns) {
+  const bool has_lasted = connection_age_ns >= options_.dial_again_ns;
+  leader.failed_probes = 0;
+  leader.dial_at_ns = now_ns_ + (has_lasted ? probe_interval_ns : options_.dial_again_ns / 2);
+}
 
-  // A leader that closes each new connection is dialed only at the usual rate.
-  const bool has_lasted = now_ns_ >= peer.connection->created_ns + options_.dial_again_ns;
-  return has_lasted ? probes_of_leader : 0;
+void PeerMesh::continue_probes(Peer& leader, std::size_t failures, PeerHandler& handler) {
+  if (failures >= std::max(min_probes, leader.dial_list.size())) return handler.on_leader_gone(leader.address.node);
+
+  leader.failed_probes = failures;
+  leader.dial_at_ns = now_ns_ + probe_interval_ns;
 }
 
 std::int64_t PeerMesh::timeout_ns(const Connection& connection) const {

@@ -50,6 +50,8 @@ class DialList {
   void set(const std::vector<io::Endpoint>& endpoints);
   /// Returns the next address to try, or the lookup error if no address is known.
   [[nodiscard]] Result<io::Endpoint> next(std::int64_t now_ns);
+  /// Returns the number of addresses that the last next() call chose from.
+  [[nodiscard]] std::size_t size() const { return size_; }
   /// Makes the following next() call return the same address again. Call after connecting successfully.
   void repeat_last() {
     if (!tried_.empty()) tried_.pop_back();
@@ -64,6 +66,7 @@ class DialList {
 
   HostResolver::StartLookup start_ = start_host_lookup;
   std::vector<Target> targets_;
+  std::size_t size_ = 0;
   /// Addresses tried since the rotation last started over. They are stored by value, not as a list position, because
   /// name servers reorder their answers.
   std::vector<std::string> tried_;
@@ -150,7 +153,7 @@ class PeerMesh {
     bool has_leader_contact = true;  ///< Another node is known to be the leader.
     bool leads = false;
     bool is_log_only = false;
-    consensus::NodeId leader = 0;  ///< The last known one, or 0.
+    consensus::NodeId leader = 0;  ///< 0 if unknown.
   };
   void set_local_state(const State& state);
   /// Sets the hash secret for later handshakes.
@@ -218,9 +221,9 @@ class PeerMesh {
     /// Time of the first connection attempt that could not even start, or 0. While a host name lookup is still running,
     /// such failures are not logged until handshake_timeout_ns after this time.
     std::int64_t first_failure_ns = 0;
-    std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
-    unsigned probes_left = 0;    ///< The dials that must still fail before this leader counts as gone.
-    bool is_non_member = false;  ///< Not a known member; erased on disconnect.
+    std::int64_t lost_ns = 0;                  ///< Time of the last disconnect.
+    std::optional<std::size_t> failed_probes;  ///< Set while this node checks whether this leader is gone.
+    bool is_non_member = false;                ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     bool has_other_libm = false;  ///< As of the last connection.
     BuildId logged_build;         ///< The peer's build ID when a build mismatch was last logged.
@@ -251,7 +254,8 @@ class PeerMesh {
   void log_fault(const Connection& connection, std::string_view fault);
   void drop(Connection& connection, const std::string& why);
   void closed(const io::NetworkEvent& event, PeerHandler& handler);
-  [[nodiscard]] unsigned probes_after_close(const Peer& peer) const;
+  void start_probes(Peer& leader, std::int64_t connection_age_ns);
+  void continue_probes(Peer& leader, std::size_t failures, PeerHandler& handler);
   /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);
   void run_maintenance();

@@ -43,6 +43,8 @@ struct Inbox final : PeerHandler {
     return {};
   }
   void on_connected(consensus::NodeId peer, bool is_log_only) override { log_only[peer] = is_log_only; }
+  void on_leader_gone(consensus::NodeId leader) override { gone_leaders.push_back(leader); }
+  std::vector<consensus::NodeId> gone_leaders;
   std::map<consensus::NodeId, bool> log_only;
   std::deque<consensus::Message> messages;
   std::deque<std::pair<consensus::NodeId, consensus::Index>> removals;
@@ -138,6 +140,40 @@ TEST_CASE("members reconnect after a restart or a half-open connection") {
     net.fabric.reset_one();
     for (int poll_once = 0; poll_once < 30; ++poll_once) net.poll_once();
     REQUIRE(net.wait([&] { return net.all_connected(); }));
+  }
+}
+
+TEST_CASE("a follower reports its leader as gone only if the leader's host turns its dials away") {
+  constexpr int polls_per_ms = 10;
+  const ScratchDirectory scratch;
+  const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "authority").credentials("member");
+  enum class Fault { reset, silence, exit, exit_of_follower };
+
+  for (const Fault fault : {Fault::reset, Fault::silence, Fault::exit, Fault::exit_of_follower}) {
+    for (const bool uses_tls : {false, true}) {
+      for (const int connection_age_ms : {0, 150}) {
+        CAPTURE(fault);
+        CAPTURE(uses_tls);
+        CAPTURE(connection_age_ms);
+        Simulated net(3, uses_tls ? &credentials : nullptr);
+        REQUIRE(net.wait([&] { return net.all_connected(); }));
+        for (const auto& mesh : net.meshes) mesh->set_local_state({.leader = 2});
+        net.wait([] { return false; }, connection_age_ms * polls_per_ms);
+
+        if (fault == Fault::reset || fault == Fault::silence) net.fabric.reset_all();
+        if (fault == Fault::exit) net.stop(1);
+        if (fault == Fault::exit_of_follower) net.stop(0);
+        net.poll_once();
+        if (fault == Fault::silence)
+          for (const std::uint32_t follower : {0U, 2U}) net.fabric.cut(1, follower);
+        net.wait([] { return false; }, (connection_age_ms == 0 ? 70 : 20) * polls_per_ms);
+
+        const std::size_t reports = fault == Fault::exit ? 1 : 0;
+        CHECK(net.inboxes[0].gone_leaders.size() == reports);
+        CHECK(net.inboxes[2].gone_leaders.size() == reports);
+        if (fault == Fault::reset) CHECK(net.meshes[2]->is_connected(2));
+      }
+    }
   }
 }
 

@@ -224,7 +224,8 @@ void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
 
 void Replicator::on_leader_gone(consensus::NodeId leader) {
   // A leader that switches to a new release returns, with the clients that cannot follow a change of leader.
-  const bool has_switched_first = context_.engine.status().term == term_before_switch_;
+  const bool has_switched_first =
+      context_.engine.status().term == release_switch_.term && context_.state.now_ms() < release_switch_.until_ms;
   const bool is_upgrading = context_.sequencer.activation() || has_switched_first;
   if (!context_.state.is_working() || is_upgrading) return;
 

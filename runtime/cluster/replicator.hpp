@@ -115,7 +115,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   /// on a follower that has just switched to a new release.
   void defer_election(std::int64_t until_ns) {
     no_election_until_ms_ = static_cast<std::uint64_t>(until_ns / 1'000'000);
-    term_before_switch_ = stored_.vote.term;
+    release_switch_ = {stored_.vote.term, no_election_until_ms_};
   }
 
   /// Returns true while appends are paused because the disk has no space for the next segment.
@@ -210,7 +210,11 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::int64_t earliest_hint_ns_ = 0;
   std::uint64_t no_election_until_ms_ = 0;
-  consensus::Term term_before_switch_ = 0;  ///< See defer_election().
+  /// The leader of this term may still have to switch its release, until this time.
+  struct {
+    consensus::Term term = 0;
+    std::uint64_t until_ms = 0;
+  } release_switch_;
   using Standing = std::tuple<consensus::Role, consensus::Term, consensus::NodeId, bool>;
   [[nodiscard]] static Standing standing_of(const consensus::Status& status) {
     return {status.role, status.term, status.leader, status.settled};

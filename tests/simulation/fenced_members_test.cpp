@@ -271,7 +271,8 @@ TEST_CASE("the results that a break has given up need no other one, even if thei
 
   std::ranges::fill(cluster.bias, 1);
   for (const std::uint32_t member : others) cluster.restart(member);
-  const UnfencePlan second = cluster.plan();
+  // The other member may have a later snapshot. A break that began there would not cover this one's divergence.
+  const UnfencePlan second = cluster.plan(roles.follower + 1);
   REQUIRE(second.needed_break.equal_batch > first.needed_break.last_batch);
   cluster.start(second);
   for (const std::uint32_t member : others) cluster.await_rejoining(member);

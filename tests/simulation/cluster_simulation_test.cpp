@@ -287,23 +287,23 @@ TEST_CASE("members converge although the faults let no request through") {
 }
 
 TEST_CASE("members converge after repairing a journal under random faults") {
-  require_scenario(1007000830, [](std::uint64_t seed) { return run_checked(seed, 0).stats.repaired > 0; });
+  require_scenario(1007000842, [](std::uint64_t seed) { return run_checked(seed, 0).stats.repaired > 0; });
   for (const std::uint64_t known_seed : {1430000984U, 1430002035U})
     require_scenario(known_seed,
                      [](std::uint64_t seed) { return run_checked(seed, snapshots_often).stats.repaired > 0; });
 }
 
 TEST_CASE("a member restarts after a repair has fetched batches of a later term than it knew") {
-  require_scenario(23, [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_batches > 0; });
+  require_scenario(60, [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_batches > 0; });
 }
 
 TEST_CASE("a member restarts after a repair has fetched a snapshot of a later term than it knew") {
-  require_scenario(90,
+  require_scenario(199,
                    [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_snapshot > 0; });
 }
 
 TEST_CASE("a follower installs a snapshot while received batches wait for its executors") {
-  require_scenario(75, [](std::uint64_t seed) { return events_with_maintenance(seed).installs_behind_batches > 0; });
+  require_scenario(119, [](std::uint64_t seed) { return events_with_maintenance(seed).installs_behind_batches > 0; });
 }
 
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS

@@ -670,7 +670,7 @@ TEST_CASE("after a confirmed skip, only the results in its break change, and eac
 }
 
 TEST_CASE("the break of a skip includes an earlier break that covers its batch") {
-  require_scenario(245, [](std::uint64_t seed) {
+  require_scenario(253, [](std::uint64_t seed) {
     Coverage coverage;
     CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(confirmed_skips), coverage) == "");
     return coverage.totals["skips_within_breaks"] != 0;
@@ -707,7 +707,7 @@ TEST_CASE("planted fault: a verdict excuses any member that is down") {
 }
 
 TEST_CASE("planted fault: a member of an earlier epoch does not fetch the state") {
-  require_detection(NodeBug::stay_in_earlier_epoch, divergences_amid_kills, invariant::convergence, 1);
+  require_detection(NodeBug::stay_in_earlier_epoch, divergences_amid_kills, invariant::convergence, 3);
 }
 
 TEST_CASE("planted fault: a break begins after the results that change") {

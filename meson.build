@@ -91,7 +91,7 @@ endif
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')
 
-# lockstep writes to the internals of libraft (consensus/raft_library.hpp), so it links only the pinned source. A shared
+# lockstep writes to the internals of libraft (cluster/consensus/raft_library.hpp), so it links only the pinned source. A shared
 # library could be replaced after the build.
 subprojects = meson.global_source_root() / 'subprojects'
 run_command('tools/install/fetch_libraft.sh', subprojects, get_option('wrap_mode') == 'nodownload' ? '--offline' : [],
@@ -123,9 +123,9 @@ subdir('base/pch')
 subdir('base')
 subdir('actors')
 subdir('journal')
-subdir('consensus')
 subdir('clients')
 subdir('runtime')
+subdir('cluster')
 subdir('protocols')
 subdir('replay')
 subdir('backup')

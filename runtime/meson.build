@@ -1,18 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
-  'cluster/append_sender.cpp',
-  'cluster/health/loss_detector.cpp',
-  'cluster/health/progress_monitor.cpp',
-  'cluster/leader_gate.cpp',
-  'cluster/log_appender.cpp',
-  'cluster/log_entry.cpp',
-  'cluster/no_op_queue.cpp',
-  'cluster/replicator.cpp',
-  'cluster/status_publisher.cpp',
-  'cluster/transport/clock_watch.cpp',
-  'cluster/transport/peer_channel.cpp',
-  'cluster/transport/peer_frames.cpp',
-  'cluster/transport/peer_mesh.cpp',
   'core/batch_pool.cpp',
   'core/checkpoint.cpp',
   'core/runner.cpp',
@@ -70,35 +57,12 @@ runtime_cold_sources = files(
   'authentication/credentials_file.cpp',
   'authentication/key_refresher.cpp',
   'authentication/token_verifier.cpp',
-  'cluster/recovery/divergence_monitor.cpp',
-  'cluster/health/corruption_response.cpp',
-  'cluster/membership/force_reconfigure.cpp',
-  'cluster/membership/membership_changer.cpp',
-  'cluster/membership/membership_history.cpp',
-  'cluster/membership/peer_roster.cpp',
-  'cluster/repair/batch_frames.cpp',
-  'cluster/repair/journal_repair.cpp',
-  'cluster/repair/repair_responder.cpp',
-  'cluster/saved_entries.cpp',
-  'cluster/snapshot/snapshot_fetch.cpp',
-  'cluster/snapshot/snapshot_frames.cpp',
-  'cluster/snapshot/snapshot_manifest.cpp',
-  'cluster/snapshot/snapshot_transfer.cpp',
-  'cluster/stored_log.cpp',
-  'cluster/transport/build_id.cpp',
-  'cluster/upgrade_channel.cpp',
   'core/blocked_principals.cpp',
   'core/conditions.cpp',
   'core/genesis.cpp',
   'core/handler_list.cpp',
   'core/placement.cpp',
   'core/upgrade_record.cpp',
-  'cluster/recovery/member_state.cpp',
-  'cluster/recovery/old_markers.cpp',
-  'cluster/recovery/start_plan.cpp',
-  'cluster/recovery/start_steps.cpp',
-  'cluster/recovery/unfence_plan.cpp',
-  'cluster/recovery/verdicts.cpp',
   'crash/backtrace.cpp',
   'crash/bans.cpp',
   'crash/crash_handler.cpp',
@@ -167,15 +131,11 @@ execution_sources = files(
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these are a unit of their own.
 runtime_wrapped_sources = files(
-  'cluster/recovery/checkpoint_agreement.cpp',
-  'cluster/recovery/epochs.cpp',
-  'cluster/recovery/judge.cpp',
-  'cluster/read_index.cpp',
   'crash/crash_record.cpp',
   'sequencer/cluster_clock.cpp',
   'sequencer/sequencer.cpp',
 )
-runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep, jose_dep]
+runtime_deps = [actors_dep, journal_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep, jose_dep]
 # g++ merges reads of adjacent fields. A merged read of freshly written fields stalls on store forwarding.
 runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
@@ -191,25 +151,7 @@ runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: 
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 # Each of these three lists is a unit.
-runtime_cluster_tests = files(
-  'cluster/recovery/checkpoint_agreement_test.cpp',
-  'cluster/recovery/epochs_test.cpp',
-  'cluster/recovery/judge_test.cpp',
-  'cluster/recovery/member_state_test.cpp',
-  'cluster/recovery/start_plan_test.cpp',
-  'cluster/member_metrics_test.cpp',
-  'cluster/membership/force_reconfigure_test.cpp',
-  'cluster/membership/membership_changer_test.cpp',
-  'cluster/membership/membership_history_test.cpp',
-  'cluster/read_index_test.cpp',
-  'cluster/repair/batch_frames_test.cpp',
-  'cluster/replicator_test.cpp',
-  'cluster/saved_entries_test.cpp',
-  'cluster/transport/clock_watch_test.cpp',
-  'cluster/transport/dial_list_test.cpp',
-  'cluster/transport/peer_channel_test.cpp',
-  'cluster/transport/peer_frames_test.cpp',
-  'cluster/transport/peer_mesh_test.cpp',
+runtime_core_tests = files(
   'core/blocked_principals_test.cpp',
   'core/conditions_test.cpp',
   'core/genesis_test.cpp',

@@ -16,7 +16,7 @@ test_kit_sources = files(
 
 # replay/, backup/, history/ and this folder are four units. With fewer, a compiler would need over 2 GiB of memory. Each further
 # unit would compile the same templates again.
-replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
+replay_deps = [cluster_dep, protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
 replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_checks_lib = static_library('lockstep_replay_checks', replay_checks_sources, kwargs: replay_options)
 replay_debugger_lib = static_library('lockstep_replay_debugger', replay_debugger_sources, kwargs: replay_options)

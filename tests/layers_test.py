@@ -16,9 +16,9 @@ INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cp
 LAYERS = {
     "": [
         "base schemas",
-        "actors journal consensus",
+        "actors journal",
         "clients runtime",
-        "protocols",
+        "cluster protocols",
         "replay",
         "backup",
         "history",
@@ -46,10 +46,11 @@ LAYERS = {
         "execution",
         "storage",
         "upgrade",
-        "cluster",
     ],
     "server": ["config", "host", "startup", "upgrade", "admin", "node"],
 }
+# The Raft engine has no I/O and no clock, so it may include only base/.
+ENGINE = "cluster/consensus/"
 
 
 def is_test_code(path):
@@ -68,6 +69,8 @@ def may_include(source, header):
         return True
     if is_test_code(source) or is_test_code(header):
         return is_test_code(source)
+    if source.startswith(ENGINE):
+        return header.startswith((ENGINE, "base/"))
     parent = ""
     for ours, theirs in zip(source.split("/"), header.split("/")):
         if ours != theirs:
@@ -104,7 +107,8 @@ def types_in(text):
 def test_rules():
     assert may_include("server/a.cpp", "journal/read/b.hpp")
     assert not may_include("runtime/core/a.cpp", "replay/b.hpp")
-    assert not may_include("consensus/a.cpp", "journal/read/b.hpp")
+    assert not may_include("cluster/consensus/a.cpp", "journal/read/b.hpp")
+    assert not may_include("runtime/core/a.cpp", "cluster/consensus/b.hpp")
     assert not may_include("journal/read/a.cpp", "journal/write/b.hpp")
     assert not may_include("server/a.cpp", "journal/testing/b.hpp")
 

@@ -29,7 +29,7 @@ doctest_dep = declare_dependency(compile_args: doctest_args,
 # Simulated disks, networks and engines from the testing/ folders.
 disk_fakes_dep = declare_dependency(dependencies: journal_dep,
   link_with: static_library('lockstep_disk_fakes', disk_fakes, dependencies: [journal_dep, pch_dep]))
-fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [runtime_dep, pch_dep])
+fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [cluster_dep, pch_dep])
 fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages, dependencies: disk_fakes_dep)
 
 subdir('fuzz')
@@ -52,7 +52,7 @@ unit_tests = {
   'journal': ['node', [journal_tests], [disk_fakes_dep, lazy_fill_dep]],
   'protocols': ['node', [protocols_tests + redis_tests],
     [redis_dep, replay_dep, drawing_dep, common_deps, declare_dependency(sources: quotes_messages)]],
-  'runtime': ['node', [runtime_cluster_tests, runtime_executor_tests, runtime_perimeter_tests],
+  'runtime': ['node', [runtime_core_tests + cluster_tests, runtime_executor_tests, runtime_perimeter_tests],
     [replay_dep, clients_dep, io_support_dep, common_deps]],
   'server': ['node', [server_tests], [server_dep, common_deps]],
   # These tests fork, so their process must have no other threads.

@@ -17,7 +17,7 @@ from passes import ROOT, git_paths, is_test_script, scripts_run_by, source_paths
 # In these patterns, * also matches a slash. A pattern that starts with ! excludes its files.
 BUILD = "dev meson.build meson_options.txt subprojects/* tools/compile/* tests/meson.build"
 SDK = f"{BUILD} base/* schemas/* actors/*"
-NODE = f"{SDK} journal/* consensus/* runtime/* protocols/* server/*"
+NODE = f"{SDK} journal/* runtime/* cluster/* protocols/* server/*"
 LIBRARY = f"{NODE} clients/cpp/* replay/* backup/* history/* test_kit/*"
 PROGRAMS = (
     f"{LIBRARY} clients/* tools/* examples/* demos/* tests/programs/* !tools/docs/* !tools/format/* !tools/lint/*"
@@ -39,10 +39,10 @@ NEEDED_BY = {
     "campaigns": f"{END_TO_END} {SIMULATIONS} tests/campaigns/* tests/explore/* tests/faults/* tests/samples/* "
     "bench/cluster/* bench/support/*.py deploy/debian/*",
     "asan-rest": f"{LIBRARY} {SIMULATIONS} tools/*_test.cpp examples/*_test.cpp",
-    "tsan": f"{BUILD} runtime/* server/* clients/cpp/* tools/load/*",
+    "tsan": f"{BUILD} runtime/* cluster/* server/* clients/cpp/* tools/load/*",
     "compilers": f"{SDK} runtime/executor/* tests/determinism/* !*_test.cpp",
     "fuzz": f"{BUILD} actors/src/state/* actors/src/messages/* journal/* protocols/* examples/kv/redis/* runtime/authentication/* runtime/perimeter/* "
-    "runtime/cluster/transport/* tests/fuzz/* !*_test.cpp",
+    "cluster/transport/* tests/fuzz/* !*_test.cpp",
     "benchmarks": f"{SDK} *.hpp bench/* !*_test.cpp",
     "includes": "tools/lint/*",  # Also each header whose includes have changed.
     "vm": "runtime/io/* server/host/* deploy/* tools/install/* tests/vm/*",

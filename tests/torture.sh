@@ -30,7 +30,7 @@ attempt "simulated disk faults" "$here"/faults/torture.sh $form "$build"
 attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -sf='*/kv_simulation_test.cpp,*/session_simulation_test.cpp'
 attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$build"/tests/consensus_test --minimal \
-  -sf=consensus/simulation_test.cpp
+  -sf=cluster/consensus/simulation_test.cpp
 attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
   "$here"/simulation/torture.sh "$build" 0 1 $campaigns
 attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \

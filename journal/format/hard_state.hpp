@@ -61,7 +61,7 @@ enum class RecoveryState : std::uint8_t {
   recovering = 1,  ///< The member is new or lost its log tail, so it might lack batches up to recovery_target_index.
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
   /// Like `recovering`, but only batches that were never synced can be missing. The member therefore takes part in a
-  /// unanimous election (consensus/engine.hpp).
+  /// unanimous election (cluster/consensus/engine.hpp).
   lost_unsynced = 3,
 };
 

@@ -3,7 +3,7 @@
 
 /// A break in the history: an operator has confirmed another state than the one that clients may have seen. A break
 /// record or a skip record holds this struct, and so does each later snapshot. The batches after `last_batch` are a new
-/// *epoch* (runtime/cluster/recovery/epochs.hpp). Layout, with byte offsets:
+/// *epoch* (cluster/recovery/epochs.hpp). Layout, with byte offsets:
 ///
 ///      0             8           16           24
 ///     +-------------+-----------+------------+

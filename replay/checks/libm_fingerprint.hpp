@@ -4,7 +4,7 @@
 /// The results of libm's inexact functions depend on its version and on the CPU. A build ID covers neither, so members
 /// compare a fingerprint. It is made from samples, and can miss a rare difference.
 
-#include "runtime/cluster/transport/peer_frames.hpp"
+#include "cluster/transport/peer_frames.hpp"
 
 namespace lockstep {
 

@@ -6,7 +6,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
+#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep {
 namespace {

@@ -12,7 +12,7 @@
 #include <thread>
 
 #include "base/aligned_buffer.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 
 namespace lockstep {
 namespace {

@@ -20,7 +20,7 @@
 #include "journal/disk/replace_file.hpp"
 #include "replay/core/position.hpp"
 #include "replay/core/releases.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 
 namespace lockstep {
 namespace {

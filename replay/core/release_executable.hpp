@@ -11,7 +11,7 @@
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "replay/core/history_file.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 
 namespace lockstep {
 

@@ -7,7 +7,7 @@
 
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/replay.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 
 namespace lockstep {

@@ -19,7 +19,7 @@
 #include "replay/core/replay_start.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"

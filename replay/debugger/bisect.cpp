@@ -17,7 +17,7 @@
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
+#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep {
 namespace {

@@ -70,7 +70,7 @@ class MemberDirectory {
   std::vector<MemberAddresses> members_;
 };
 
-/// Numbers the leader's checks that it still leads (ReadIndex rounds; see runtime/cluster/read_index.hpp). A
+/// Numbers the leader's checks that it still leads (ReadIndex rounds; see cluster/read_index.hpp). A
 /// linearizable query must wait for a round that starts after the query arrives. If join() sees that round N has
 /// started, round N + 1 is such a round, because all accesses are sequentially consistent. Round numbers keep
 /// increasing across leader changes.

@@ -2,7 +2,7 @@
 #pragma once
 
 /// The file `crashrecord` holds a node's latest crash, the evidence that lets the node skip it, and a member's wait for
-/// a verdict (runtime/cluster/recovery/verdicts.hpp). One invariant
+/// a verdict (cluster/recovery/verdicts.hpp). One invariant
 /// governs skips:
 ///
 ///     If anyone outside the cluster could have seen a result of a batch, no node skips a part of it by itself.

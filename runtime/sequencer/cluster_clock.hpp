@@ -4,7 +4,7 @@
 /// ClusterClock supplies cluster time, from which a node takes its timestamps. Timestamps never decrease, so one wrong
 /// reading of the wall clock would be permanent. Cluster time is therefore the host's boot clock, which is monotonic
 /// and counts suspends, plus an offset. A periodic check steers the offset towards a reference: the wall clock on a
-/// sole voter, or the voters' median on a leader (runtime/cluster/transport/clock_watch.hpp).
+/// sole voter, or the voters' median on a leader (cluster/transport/clock_watch.hpp).
 ///
 /// * A difference within `tolerance_ns` is slewed: cluster time runs up to 10% faster or slower.
 /// * A larger difference is a jump. It is ignored until it satisfies the JumpPolicy, or an operator accepts it.

@@ -25,7 +25,7 @@
 #include <string>
 
 #include "backup/source.hpp"
-#include "runtime/cluster/membership/membership_changer.hpp"
+#include "cluster/membership/membership_changer.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/dispute_replay.hpp"

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/transport/peer_channel.hpp"
+#include "cluster/transport/peer_channel.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 

@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/status_publisher.hpp"
+#include "cluster/status_publisher.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/handler_list.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"

@@ -11,7 +11,7 @@
 #include <string>
 #include <utility>
 
-#include "runtime/cluster/replicator.hpp"
+#include "cluster/replicator.hpp"
 #include "server/startup/state_machine.hpp"
 
 namespace lockstep {

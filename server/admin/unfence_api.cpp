@@ -13,7 +13,7 @@
 #include "base/text.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/bundle.hpp"
-#include "runtime/cluster/recovery/epochs.hpp"
+#include "cluster/recovery/epochs.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/admin/operator_record.hpp"
 

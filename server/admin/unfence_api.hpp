@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Both sides of `recover unfence --admin`. runtime/cluster/recovery/unfence_plan.hpp decides what the command does.
+/// Both sides of `recover unfence --admin`. cluster/recovery/unfence_plan.hpp decides what the command does.
 /// It uses POST /cluster/unfence with these values of `step`:
 ///
 ///     report [batch]        The member's MemberReport
@@ -24,7 +24,7 @@
 
 #include "journal/format/operator_name.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "runtime/cluster/recovery/unfence_plan.hpp"
+#include "cluster/recovery/unfence_plan.hpp"
 #include "server/admin/dispute_replay.hpp"
 
 namespace lockstep {

@@ -21,7 +21,7 @@
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
-#include "consensus/raft_engine.hpp"
+#include "cluster/consensus/raft_engine.hpp"
 #include "journal/write/durability.hpp"
 #include "lockstep/detail/codec_factory.hpp"
 #include "runtime/authentication/signed_token.hpp"

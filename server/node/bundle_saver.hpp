@@ -15,7 +15,7 @@
 #include <utility>
 
 #include "replay/core/evidence.hpp"
-#include "runtime/cluster/recovery/divergence_monitor.hpp"
+#include "cluster/recovery/divergence_monitor.hpp"
 #include "server/startup/state_machine.hpp"
 
 namespace lockstep {

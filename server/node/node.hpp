@@ -17,7 +17,7 @@
 
 #include "base/clock.hpp"
 #include "base/error.hpp"
-#include "consensus/engine.hpp"
+#include "cluster/consensus/engine.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/io/reactor.hpp"

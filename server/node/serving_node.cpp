@@ -18,7 +18,7 @@
 #include "protocols/http/http_codec.hpp"
 #include "protocols/http/json_payloads.hpp"
 #include "replay/core/release_executable.hpp"
-#include "runtime/cluster/recovery/divergence_monitor.hpp"
+#include "cluster/recovery/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/io/sockets.hpp"

@@ -39,7 +39,7 @@
 #include "journal/format/directory.hpp"
 #include "replay/core/history_file.hpp"
 #include "replay/core/release_executable.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "cluster/transport/peer_mesh.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/io/sockets.hpp"

@@ -14,11 +14,11 @@
 #include "base/clock.hpp"
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
-#include "consensus/raft_engine.hpp"
+#include "cluster/consensus/raft_engine.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/checks/libm_fingerprint.hpp"
-#include "runtime/cluster/membership/membership_history.hpp"
+#include "cluster/membership/membership_history.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {

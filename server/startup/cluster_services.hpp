@@ -17,9 +17,9 @@
 
 #include "base/error.hpp"
 #include "journal/write/recovery.hpp"
-#include "runtime/cluster/repair/journal_repair.hpp"
-#include "runtime/cluster/replicator.hpp"
-#include "runtime/cluster/stored_log.hpp"
+#include "cluster/recovery/journal_repair.hpp"
+#include "cluster/replicator.hpp"
+#include "cluster/stored_log.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "server/config/config.hpp"
 

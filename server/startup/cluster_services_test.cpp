@@ -11,7 +11,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/cluster/log_entry.hpp"
+#include "cluster/log_entry.hpp"
 
 namespace lockstep::cluster_services_test {
 

@@ -6,7 +6,7 @@
 #include <optional>
 
 #include "base/log.hpp"
-#include "runtime/cluster/log_entry.hpp"
+#include "cluster/log_entry.hpp"
 
 namespace lockstep {
 namespace {

@@ -2,7 +2,7 @@
 #pragma once
 
 /// The first half of startup: recovers the journal, replays it and reads the Raft log. Blocking; opens no sockets.
-/// runtime/cluster/recovery/start_plan.hpp decides each step.
+/// cluster/recovery/start_plan.hpp decides each step.
 ///
 /// The build that last executed the journal starts from the state that it saved when it stopped. A start reads the
 /// segments from its snapshot on, and reads them once (ReadCache).

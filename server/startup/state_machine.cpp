@@ -16,7 +16,7 @@
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/storage/kept_objects.hpp"

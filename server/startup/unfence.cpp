@@ -16,7 +16,7 @@
 #include "journal/write/append_record.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/replay.hpp"
-#include "runtime/cluster/recovery/start_steps.hpp"
+#include "cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Changes the data directory of a stopped node, so that it executes again after a divergence or repeated crashes.
-/// runtime/cluster/recovery/start_steps.hpp describes what it archives.
+/// cluster/recovery/start_steps.hpp describes what it archives.
 ///
 /// Blocking; single-threaded.
 
@@ -14,7 +14,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
+#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

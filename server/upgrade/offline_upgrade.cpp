@@ -14,7 +14,7 @@
 #include "replay/core/replay.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "replay/debugger/migration_difference.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"

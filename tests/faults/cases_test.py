@@ -11,7 +11,7 @@ NUMBERS = re.compile(r'TEST_CASE(?:\(|_FIXTURE\(\w+,)\s*"((?:T\d\d, )*T\d\d): ')
 
 def test_each_case_is_tested_or_listed():
     tested = set()
-    for folder in ("actors", "base", "journal", "replay", "runtime", "server", "tests", "tools"):
+    for folder in ("actors", "base", "cluster", "journal", "replay", "runtime", "server", "tests", "tools"):
         for path in (root / folder).rglob("*_test.cpp"):
             for names in NUMBERS.findall(path.read_text()):
                 tested.update(names.split(", "))

@@ -10,10 +10,10 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/repair/batch_frames.hpp"
-#include "runtime/cluster/snapshot/snapshot_frames.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "cluster/log_entry.hpp"
+#include "cluster/recovery/batch_frames.hpp"
+#include "cluster/snapshot/snapshot_frames.hpp"
+#include "cluster/transport/peer_mesh.hpp"
 #include "runtime/testing/fake_network.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
 

@@ -3,8 +3,8 @@
 # They are cold code, except under the sanitizers, where cold code is not optimised at all.
 hostile_is_cold = get_option('b_sanitize') == 'none'
 hostile_lib = static_library('hostile', 'hostile.cpp', 'hostile_peer.cpp', override_options: hostile_is_cold ? cold_code : [],
-  dependencies: [protocols_dep, fakes_dep, hostile_is_cold ? cold_pch_dep : pch_dep])
-hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [redis_dep, protocols_dep, fakes_dep])
+  dependencies: [cluster_dep, protocols_dep, fakes_dep, hostile_is_cold ? cold_pch_dep : pch_dep])
+hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [redis_dep, cluster_dep, protocols_dep, fakes_dep])
 
 # Runs the harnesses on inputs from fixed seeds, without libFuzzer.
 hostile_tests = files('hostile_test.cpp', 'hostile_peer_test.cpp')

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  *
- * A model of runtime/cluster/recovery/verdicts.hpp for the SPIN model checker. check.sh runs it.
+ * A model of cluster/recovery/verdicts.hpp for the SPIN model checker. check.sh runs it.
  *
  * Three members share one committed batch of term 1. Their logs hold only the no-ops and verdicts after that batch.
  * A member that does not wait may release the batch, or crash in it, at any time. Members are killed, a leader loses

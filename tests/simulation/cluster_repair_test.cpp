@@ -10,7 +10,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/testing/segments.hpp"
-#include "runtime/cluster/stored_log.hpp"
+#include "cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
 

@@ -9,8 +9,8 @@
 
 #include "journal/repair/skips.hpp"
 #include "journal/write/append_record.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
-#include "runtime/cluster/replicator.hpp"
+#include "cluster/recovery/member_state.hpp"
+#include "cluster/replicator.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"

@@ -3,7 +3,7 @@
 
 /// Crashes the handlers of one group, and ends a lasting halt as an operator would.
 
-#include "runtime/cluster/replicator.hpp"
+#include "cluster/replicator.hpp"
 #include "tests/simulation/divergence_incidents.hpp"
 #include "tests/simulation/linked_groups.hpp"
 

@@ -3,7 +3,7 @@
 // batches.
 #include <doctest/doctest.h>
 
-#include "runtime/cluster/membership/membership_history.hpp"
+#include "cluster/membership/membership_history.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 

@@ -5,7 +5,7 @@
 #include <optional>
 
 #include "bank.hpp"
-#include "runtime/cluster/membership/membership_changer.hpp"
+#include "cluster/membership/membership_changer.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::membership_simulation_test {

@@ -6,12 +6,12 @@
 
 #include "base/audit.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/cluster/read_index.hpp"
-#include "runtime/cluster/recovery/checkpoint_agreement.hpp"
-#include "runtime/cluster/recovery/epochs.hpp"
-#include "runtime/cluster/recovery/judge.hpp"
-#include "runtime/cluster/recovery/unfence_plan.hpp"
-#include "runtime/cluster/stored_log.hpp"
+#include "cluster/read_index.hpp"
+#include "cluster/recovery/checkpoint_agreement.hpp"
+#include "cluster/recovery/epochs.hpp"
+#include "cluster/recovery/judge.hpp"
+#include "cluster/recovery/unfence_plan.hpp"
+#include "cluster/stored_log.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 

@@ -8,9 +8,9 @@
 #include <map>
 #include <memory>
 
-#include "consensus/testing/forwarding_engine.hpp"
+#include "cluster/consensus/testing/forwarding_engine.hpp"
 #include "journal/format/hard_state.hpp"
-#include "runtime/cluster/stored_log.hpp"
+#include "cluster/stored_log.hpp"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {

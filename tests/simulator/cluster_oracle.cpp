@@ -7,7 +7,7 @@
 #include <ranges>
 #include <vector>
 
-#include "consensus/testing/forwarding_engine.hpp"
+#include "cluster/consensus/testing/forwarding_engine.hpp"
 
 namespace lockstep::testing {
 namespace {

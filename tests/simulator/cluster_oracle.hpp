@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "consensus/engine.hpp"
+#include "cluster/consensus/engine.hpp"
 #include "journal/format/hash_log.hpp"
 
 namespace lockstep::testing {

@@ -14,7 +14,7 @@
 #include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/core/releases.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/crash_marker.hpp"

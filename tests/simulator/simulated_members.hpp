@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "base/clock.hpp"
-#include "consensus/raft_engine.hpp"
-#include "consensus/testing/engine_mutants.hpp"
+#include "cluster/consensus/raft_engine.hpp"
+#include "cluster/consensus/testing/engine_mutants.hpp"
 #include "runtime/testing/fake_network.hpp"
 #include "server/startup/release_switch.hpp"
 #include "server/upgrade/next_release.hpp"

@@ -14,7 +14,7 @@
 #include <random>
 #include <vector>
 
-#include "runtime/cluster/membership/membership_changer.hpp"
+#include "cluster/membership/membership_changer.hpp"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {

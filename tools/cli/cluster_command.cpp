@@ -17,7 +17,7 @@
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "runtime/cluster/membership/force_reconfigure.hpp"
+#include "cluster/recovery/force_reconfigure.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"

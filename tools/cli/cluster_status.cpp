@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/text.hpp"
-#include "runtime/cluster/membership/membership_history.hpp"
+#include "cluster/membership/membership_history.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/hash_command.hpp"
 #include "tools/cli/output.hpp"

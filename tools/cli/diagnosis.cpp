@@ -21,7 +21,7 @@
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
-#include "runtime/cluster/recovery/member_state.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/source_finder.hpp"

@@ -8,7 +8,7 @@
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
-#include "runtime/cluster/recovery/start_plan.hpp"
+#include "cluster/recovery/start_plan.hpp"
 #include "tools/cli/cluster_status.hpp"
 
 namespace lockstep {

@@ -21,7 +21,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/cluster/recovery/start_steps.hpp"
+#include "cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "server/admin/admin_client.hpp"

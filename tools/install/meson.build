@@ -14,8 +14,8 @@ if meson.is_subproject()
   subdir_done()
 endif
 
-archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, protocols_lib,
-  replay_lib, server_lib, parser_lib, load_lib, assets_lib, tools_lib, raft.get_variable('raft_lib')]
+archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, clients_lib, runtime_lib, consensus_lib, cluster_lib,
+  protocols_lib, replay_lib, server_lib, parser_lib, load_lib, assets_lib, tools_lib, raft.get_variable('raft_lib')]
 installed_lib = custom_target(input: archives, output: 'liblockstep.a', install: true, install_tag: 'devel',
   command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 alias_target('installed', installed_lib, c_client_lib, browser_client, lockstep)

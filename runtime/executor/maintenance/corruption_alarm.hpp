@@ -2,7 +2,7 @@
 #pragma once
 
 /// Tells a serving node that its state has failed a checksum. The executors share one alarm, and it is never reset: the
-/// node must rebuild its state. See runtime/cluster/health/corruption_response.hpp for the next steps. Thread-safe.
+/// node must rebuild its state. See cluster/recovery/corruption_response.hpp for the next steps. Thread-safe.
 
 #include <algorithm>
 #include <atomic>

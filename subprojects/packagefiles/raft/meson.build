@@ -14,7 +14,7 @@ foreach name : [
   sources += 'src/@0@.c'.format(name)
 endforeach
 
-# The hardening options of lockstep's Raft engine (consensus/meson.build), which a subproject does not inherit.
+# The hardening options of lockstep's Raft engine (cluster/consensus/meson.build), which a subproject does not inherit.
 cc = meson.get_compiler('c')
 hardening_args = cc.get_supported_arguments('-fstack-protector', '-fstack-clash-protection',
   host_machine.cpu_family() == 'aarch64' ? '-mbranch-protection=standard' : '-fcf-protection')

@@ -47,7 +47,7 @@ LAYERS = {
         "storage",
         "upgrade",
     ],
-    "server": ["config", "host", "startup", "upgrade", "admin", "node"],
+    "server": ["config", "host", "startup", "upgrade", "recovery", "admin", "node"],
 }
 # The Raft engine has no I/O and no clock, so it may include only base/.
 ENGINE = "cluster/consensus/"

@@ -4,7 +4,7 @@
 /// Decides what a start does. A start reads the facts, asks plan_start() for one step, and runs that step. A step that
 /// only changes the directory is followed by another round, so a crash between two steps needs no rule of its own.
 ///
-/// The table is in start_plan.cpp. server/startup/node_recovery.cpp runs its steps, and `recover --data` prints them.
+/// The table is in start_plan.cpp. server/recovery/node_recovery.cpp runs its steps, and `recover --data` prints them.
 
 #include <cstdint>
 #include <optional>

@@ -25,7 +25,7 @@
 #include "journal/format/operator_name.hpp"
 #include "replay/debugger/doubted_requests.hpp"
 #include "cluster/recovery/unfence_plan.hpp"
-#include "server/admin/dispute_replay.hpp"
+#include "server/recovery/dispute_replay.hpp"
 
 namespace lockstep {
 

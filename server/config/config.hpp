@@ -54,7 +54,7 @@ struct NodeConfig {
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   /// ID of a build that may start even if the node cannot verify that it computes the same results as the previous
-  /// build, as after an unclean shutdown. See server/startup/node_recovery.hpp.
+  /// build, as after an unclean shutdown. See server/recovery/node_recovery.hpp.
   std::string trusted_build;
   std::string releases;  ///< Directory with the executable of each release, for upgrades; empty if there is none.
   Durability durability = Durability::fsync;

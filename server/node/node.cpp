@@ -16,7 +16,7 @@
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/config/client_ports.hpp"
-#include "server/startup/node_recovery.hpp"
+#include "server/recovery/node_recovery.hpp"
 
 namespace lockstep {
 

@@ -12,7 +12,7 @@
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/node/node.hpp"
-#include "server/startup/node_recovery.hpp"
+#include "server/recovery/node_recovery.hpp"
 
 namespace lockstep {
 namespace {

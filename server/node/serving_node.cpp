@@ -27,10 +27,10 @@
 #include "server/admin/health_monitor.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/config/client_ports.hpp"
-#include "server/node/bundle_saver.hpp"
+#include "server/recovery/bundle_saver.hpp"
 #include "server/node/node.hpp"
 #include "server/startup/commit_log.hpp"
-#include "server/startup/node_recovery.hpp"
+#include "server/recovery/node_recovery.hpp"
 #include "server/startup/state_machine.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 

@@ -50,7 +50,7 @@
 #include "server/config/config.hpp"
 #include "server/host/resources.hpp"
 #include "server/host/signals.hpp"
-#include "server/node/crash_restart.hpp"
+#include "server/recovery/crash_restart.hpp"
 #include "server/node/credential_watcher.hpp"
 #include "server/startup/release_switch.hpp"
 #include "server/upgrade/process_handover.hpp"

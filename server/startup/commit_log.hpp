@@ -13,7 +13,10 @@
 #include "runtime/sequencer/cluster_clock.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "server/host/directory_watcher.hpp"
-#include "server/startup/node_recovery.hpp"
+#include "journal/write/recovery.hpp"
+#include "server/startup/cluster_services.hpp"
+#include "server/startup/node_environment.hpp"
+#include "server/startup/state_machine.hpp"
 
 namespace lockstep {
 

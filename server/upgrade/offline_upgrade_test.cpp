@@ -8,7 +8,7 @@
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
 #include "server/startup/release_switch.hpp"
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 
 namespace lockstep::offline_upgrade_test {
 

@@ -9,7 +9,7 @@
 ///
 /// A request stays nondeterministic. An incident therefore begins again if a member replays that request later.
 
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/linked_groups.hpp"
 

@@ -12,7 +12,7 @@
 #include "cluster/recovery/member_state.hpp"
 #include "cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"

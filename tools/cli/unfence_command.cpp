@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Implements `recover unfence`. See server/admin/unfence_api.hpp for --admin, and server/startup/unfence.hpp for
+// Implements `recover unfence`. See server/admin/unfence_api.hpp for --admin, and server/recovery/unfence.hpp for
 // --data.
 #include <fmt/format.h>
 
@@ -15,7 +15,7 @@
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/unfence_api.hpp"
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/member_discovery.hpp"
 #include "tools/cli/output.hpp"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/state_rescue.hpp"
+#include "server/recovery/state_rescue.hpp"
 
 #include <fmt/format.h>
 #include <unistd.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/startup/node_recovery.hpp"
+#include "server/recovery/node_recovery.hpp"
 
 #include <fmt/format.h>
 
@@ -26,7 +26,7 @@
 #include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/storage/kept_objects.hpp"
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 
 namespace lockstep {
 namespace {

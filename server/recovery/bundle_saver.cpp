@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/node/bundle_saver.hpp"
+#include "server/recovery/bundle_saver.hpp"
 
 #include <cerrno>
 #include <chrono>

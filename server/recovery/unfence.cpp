@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/startup/unfence.hpp"
+#include "server/recovery/unfence.hpp"
 
 #include <fmt/format.h>
 

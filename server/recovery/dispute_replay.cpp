@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/dispute_replay.hpp"
+#include "server/recovery/dispute_replay.hpp"
 
 #include <sys/mman.h>
 #include <unistd.h>

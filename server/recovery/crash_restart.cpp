@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/node/crash_restart.hpp"
+#include "server/recovery/crash_restart.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>

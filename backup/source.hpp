@@ -27,7 +27,7 @@
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/release_executable.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
+  'apply/execution.cpp',
   'core/batch_pool.cpp',
   'core/checkpoint.cpp',
   'core/runner.cpp',
   'crash/invocation_monitor.cpp',
-  'execution/execution.cpp',
   'executor/indexes/index_entries.cpp',
   'executor/indexes/metric_sums.cpp',
   'executor/indexes/sorted_strings.cpp',

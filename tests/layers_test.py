@@ -43,7 +43,7 @@ LAYERS = {
         "perimeter",
         "executor",
         "queries",
-        "execution",
+        "apply",
         "storage",
         "upgrade",
     ],

@@ -17,7 +17,7 @@
 #include "control_generated.h"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

@@ -13,7 +13,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/runner.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

@@ -8,7 +8,7 @@
 
 #include "bank.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

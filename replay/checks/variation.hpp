@@ -14,7 +14,7 @@
 #include "replay/checks/handler_heap.hpp"
 #include "replay/checks/hosted_checker.hpp"
 #include "replay/checks/stack_filler.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 
 namespace lockstep {
 

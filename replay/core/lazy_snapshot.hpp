@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "replay/core/snapshot_check.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/snapshots/actor_loader.hpp"
 #include "runtime/executor/snapshots/stored_actors.hpp"

@@ -15,7 +15,7 @@
 #include "journal/read/reader.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/upgrade_record.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 
 namespace lockstep {
 

@@ -13,7 +13,7 @@
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/snapshots/snapshot_load.hpp"
 
 namespace lockstep {

@@ -26,7 +26,7 @@
 #include "replay/core/lazy_snapshot.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/replay_start.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 
 namespace lockstep {
 

@@ -9,7 +9,7 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 

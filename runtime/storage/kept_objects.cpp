@@ -10,7 +10,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/hosted/aside_saver.hpp"
 

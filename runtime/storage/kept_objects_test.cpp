@@ -7,7 +7,7 @@
 #include "journal/testing/golden.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "lockstep/actor.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 

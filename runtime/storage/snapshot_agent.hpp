@@ -31,7 +31,7 @@
 #include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "runtime/core/agent.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_schedule.hpp"
 #include "runtime/storage/stored_history.hpp"

@@ -5,7 +5,7 @@
 
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"

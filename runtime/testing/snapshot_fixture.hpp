@@ -9,7 +9,7 @@
 
 #include "base/testing/results.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/testing/workload.hpp"
 

@@ -10,7 +10,7 @@
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/prefetch_line.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {

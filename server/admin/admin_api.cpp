@@ -146,13 +146,13 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
   return json_text(page);
 }
 
-NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, StateMachine& state) {
+NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, LocalReplica& replica) {
   constexpr const char* phase_names[] = {"idle", "rehearsing", "rehearsed", "migrating", "activating", "abandoned"};
   const auto [progress, pause_ms, expected_save_ms, save_ms] = agent.status();
   const auto saves = std::views::values(save_ms);
   return {.phase = phase_names[static_cast<int>(progress.phase)],
           .has_snapshot =
-              state.snapshots() != nullptr && state.snapshots()->reply().last_index > state.genesis().frozen_batch,
+              replica.snapshots() != nullptr && replica.snapshots()->reply().last_index > replica.genesis().frozen_batch,
           .attempt = progress.attempt,
           .term = progress.term,
           .plan = progress.plan,
@@ -222,7 +222,7 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
   const bool is_stale = node.is_status_stale();
   NodeStatus::Cluster status{
       .node = member.self(),
-      .name = config.cluster_node != 0 ? config.cluster_name : node.state.identity().cluster_id.hex(),
+      .name = config.cluster_node != 0 ? config.cluster_name : node.replica.identity().cluster_id.hex(),
       .build = cluster::own_build().text(),
       .encrypted = !config.cluster_certificate.empty(),
       .peers = config.cluster_node != 0 ? member.endpoint().text() : "",
@@ -291,7 +291,7 @@ std::string alert_of(const StuckHandler& stuck, const NodeStatus::StuckCall& sta
 
 void add_stuck_handlers(const NodeView& node, bool has_details, NodeStatus& status) {
   constexpr std::size_t max_listed = 100, max_alerts = 5;
-  Execution& execution = node.state.execution();
+  Execution& execution = node.replica.execution();
   NodeStatus::StuckCalls stuck{.count = execution.stuck_handlers()};
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const StuckHandlers& handlers = execution.host(i).stuck_handlers();
@@ -339,7 +339,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters, const Op
   const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
   if (!node.accepts_records()) return not_leader();
   const Address& actor = path->actor;
-  const HostHandle host = node.state.execution().host(node.state.execution().owner(actor));
+  const HostHandle host = node.replica.execution().host(node.replica.execution().owner(actor));
   const StuckHandlers& stuck = host.stuck_handlers();
   const TimerId timer{*number};
   const std::optional<StuckHandler> found = stuck.find(actor, timer);
@@ -385,7 +385,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters, const Op
 }
 
 std::vector<Bans::ActiveBan> active_bans(const NodeView& node) {
-  return node.state.execution().bans().active(node.log.clock().wall_ns());
+  return node.replica.execution().bans().active(node.log.clock().wall_ns());
 }
 
 /// In the order of Bans::Cause.
@@ -416,7 +416,7 @@ std::string describe_ban(const Application& application, const Bans::ActiveBan& 
 }
 
 void add_skips_and_bans(const NodeView& node, bool has_details, NodeStatus& status) {
-  for (const Skip& skip : node.state.recent_skips()) {
+  for (const Skip& skip : node.replica.recent_skips()) {
     status.skips.push_back(describe_skip(node.env.application, skip, has_details));
     status.alerts.push_back(status.skips.back());
   }
@@ -479,7 +479,7 @@ NodeStatus::Holders largest_holders(const NodeView& node) {
   }
   add("sessions", node.log.sequencer().session_holders());
   for (std::uint32_t i = 0; i < node.env.layout.executors(); ++i)
-    add("reply_bytes", node.state.execution().executor(i).reply_holders());
+    add("reply_bytes", node.replica.execution().executor(i).reply_holders());
   NodeStatus::Holders holders;
   for (const auto& [resource, amounts] : totals) {
     if (amounts.size() == amounts.count(anonymous)) continue;
@@ -497,9 +497,9 @@ std::string status_page(const NodeView& node, bool has_details) {
   const Symptoms symptoms = node.health.symptoms();
   NodeStatus status{
       .data = config.data,
-      .replica = node.state.identity().node_id(),
-      .incarnation = node.state.identity().incarnation,
-      .release = node.state.genesis().release,
+      .replica = node.replica.identity().node_id(),
+      .incarnation = node.replica.identity().incarnation,
+      .release = node.replica.genesis().release,
       .durability = std::string(durability_name(config.durability)),
       .io = std::string(node.env.reactor().backend()),
       .sqpoll_cpu = config.sqpoll_cpu,
@@ -519,20 +519,20 @@ std::string status_page(const NodeView& node, bool has_details) {
       .stalled = node.health.is_stalled(),
       .failed = symptoms.has(Condition::failed),
       .disk_full = node.log.lacks_space(),
-      .memory_full = node.state.memory().is_full(),
+      .memory_full = node.replica.memory().is_full(),
       .journal_corrupt = node.log.replicator().is_journal_corrupt(),
       .clock = {clock.alarm, clock.is_measured ? std::optional(clock.ahead_ns / 1'000'000) : std::nullopt},
       .cluster = cluster_status(node),
-      .upgrade = upgrade_status(node.upgrades, node.state)};
+      .upgrade = upgrade_status(node.upgrades, node.replica)};
   if (status.failed) status.failure = node.log.failure().message;
-  if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
-  if (const HistoryBreak last = node.state.execution().snapshots()->last_break(); last.exists())
+  if (const auto& fence = node.replica.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
+  if (const HistoryBreak last = node.replica.execution().snapshots()->last_break(); last.exists())
     status.last_break = last;
   const auto describe = [&](const auto& crash) {
     return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_details, crash.string_key));
   };
-  if (const auto& poison = node.state.halted_before()) {
-    const Skip skip = node.state.expected_skip();
+  if (const auto& poison = node.replica.halted_before()) {
+    const Skip skip = node.replica.expected_skip();
     status.halted = NodeStatus::Halt{poison->invocation.id.text(),
                                      describe(*poison),
                                      poison->count,
@@ -541,9 +541,9 @@ std::string status_page(const NodeView& node, bool has_details) {
                                      std::string(remaining_risk_of(skip))};
   }
   add_stuck_handlers(node, has_details, status);
-  if (const std::uint64_t queued = node.state.execution().queued_upgrades(); queued != 0)
+  if (const std::uint64_t queued = node.replica.execution().queued_upgrades(); queued != 0)
     status.waiting_actors = queued;
-  add_stopped_links(node.state.execution(), status);
+  add_stopped_links(node.replica.execution(), status);
   add_skips_and_bans(node, has_details, status);
   status.losses = describe_losses(node, has_details);
   // The reason may quote an exception or the output of the migration process.
@@ -558,20 +558,20 @@ std::string status_page(const NodeView& node, bool has_details) {
 }
 
 std::string hash_page(const NodeView& node) {
-  const HashOrigin origin{node.state.identity().cluster_id, node.state.genesis().application,
-                          settings_digest(node.state.genesis())};
-  return encode_hash_response({origin, node.state.checkpoints().recent()});
+  const HashOrigin origin{node.replica.identity().cluster_id, node.replica.genesis().application,
+                          settings_digest(node.replica.genesis())};
+  return encode_hash_response({origin, node.replica.checkpoints().recent()});
 }
 
 std::string snapshot_page(const NodeView& node, bool saves_objects, bool request) {
-  SnapshotAgent* const snapshots = node.state.snapshots();
+  SnapshotAgent* const snapshots = node.replica.snapshots();
   nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", node.env.config.data}};
   if (node.log.directory().are_files_gone()) {
     page["failure"] = "cannot take a snapshot in the data directory, which is gone; name another directory with --to";
     return json_text(page);
   }
   if (snapshots == nullptr) {
-    page["failure"] = node.state.fence()
+    page["failure"] = node.replica.fence()
                           ? "cannot take a snapshot: the member is fenced, because its state has diverged"
                           : "cannot take a snapshot: the node has stopped executing, because a handler crashes";
     return json_text(page);
@@ -593,7 +593,7 @@ HttpResponse answer_backup_request(BackupSource& source, const HttpRequest& requ
 }  // namespace
 
 std::uint64_t NodeView::executed_batch() const {
-  return state.fence() ? state.fence()->batch : state.execution().pool().executed_by_all();
+  return replica.fence() ? replica.fence()->batch : replica.execution().pool().executed_by_all();
 }
 
 bool NodeView::is_status_stale() const {
@@ -615,7 +615,7 @@ std::string NodeView::not_leader_text() const {
 
 consensus::Status NodeView::member_status() const {
   consensus::Status raft = log.replicator().status();
-  if (state.is_log_only()) raft.applied_index = executed_batch();
+  if (replica.is_log_only()) raft.applied_index = executed_batch();
   if (log.replicator().has_withdrawn()) {
     raft.role = consensus::Role::follower;
     raft.leader = 0;

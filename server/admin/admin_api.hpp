@@ -32,7 +32,7 @@
 #include "server/admin/health_monitor.hpp"
 #include "server/recovery/state_rescue.hpp"
 #include "server/startup/commit_log.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
@@ -40,7 +40,7 @@ namespace lockstep {
 /// The components of a serving node that the admin endpoints use.
 struct NodeView {
   const NodeEnvironment& env;
-  StateMachine& state;
+  LocalReplica& replica;
   CommitLog& log;
   HealthMonitor& health;
   UpgradeAgent& upgrades;

@@ -29,14 +29,14 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
 
   const RecordKind kind = verb == "block" ? RecordKind::block : RecordKind::unblock;
   const BlockOrder order{principal, *attempt};
-  if (node.state.is_log_only() && !node.state.fence()) {
+  if (node.replica.is_log_only() && !node.replica.fence()) {
     const std::optional<std::uint64_t> batch = commit_while_waiting(node, {caller, kind, object_bytes(order)});
     if (!batch) return reply("not_leader", node.not_leader_text());
     log(LogLevel::info, "admin", "operator {} {}s principal {}", caller.text(), verb, principal);
     return reply("done", "", *batch);
   }
 
-  const BlockedPrincipals& blocked = node.state.execution().blocked();
+  const BlockedPrincipals& blocked = node.replica.execution().blocked();
   const auto has_executed = [&] { return blocked.find_receipt(kind, order).has_value(); };
   if (!has_executed()) {
     if (append_operator_record(node, {caller, kind, object_bytes(order)}, has_executed) == RecordReceipt::not_leader)
@@ -56,14 +56,14 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
 std::string blocked_page(const NodeView& node) {
   nlohmann::json page{
       {"schema", "lockstep.cluster.blocked/1"}, {"outcome", "done"}, {"message", ""}, {"batch", node.executed_batch()}};
-  if (!node.state.has_state()) {
+  if (!node.replica.has_state()) {
     page["outcome"] = "incomplete";
     page["message"] = fmt::format("this member {} and has no state; ask another member",
-                                  node.state.fence() ? "is fenced" : "has crashed");
+                                  node.replica.fence() ? "is fenced" : "has crashed");
     return json_text(page);
   }
   std::vector<std::string> principals;  // JavaScript and jq would round the numbers.
-  for (const Principal principal : node.state.execution().blocked().list())
+  for (const Principal principal : node.replica.execution().blocked().list())
     principals.push_back(std::to_string(principal));
   page["principals"] = principals;
   return json_text(page);

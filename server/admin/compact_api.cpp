@@ -20,12 +20,12 @@ namespace {
 /// Fails if the copy of an actor may not fit, because a node that runs out of memory would do so again in its replay.
 /// The copy may exceed the write limit, so that an operator can compact while writes are rejected.
 Result<void> require_memory_for_copy(const NodeView& node, const Address& actor) {
-  Execution& execution = node.state.execution();
+  Execution& execution = node.replica.execution();
   const ActorType& type = *node.env.application.actor(actor.type);
   const ActorTypeMetrics& metrics = execution.host(execution.owner(actor)).metrics().of(type);
   const std::uint64_t bytes =
       std::min(metrics.live_bytes.value(), type.arena_bytes * (metrics.fullest_percent() + 1) / 100);
-  const MemoryUse use = node.state.memory().budget().use;
+  const MemoryUse use = node.replica.memory().budget().use;
   if (use.used_bytes + bytes <= use.safe_bytes()) return {};
   return fail(ErrorCode::full, fmt::format("the copy may need {} MiB of memory, but the node uses {} of {} MiB; delete "
                                            "more data, or raise the members' memory limit",
@@ -65,7 +65,7 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
     log(LogLevel::info, "admin", "operator {} compacts {}", caller.text(), name);
     return reply("waiting");
   }
-  Execution& execution = node.state.execution();
+  Execution& execution = node.replica.execution();
   const auto receipt = execution.host(execution.owner(path->actor)).find_compaction(*attempt);
   if (!receipt) return reply("waiting");
   if (!receipt->failure.empty()) return reply("rejected", fmt::format("cannot compact {}: {}", name, receipt->failure));

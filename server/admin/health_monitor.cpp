@@ -21,7 +21,7 @@ int HealthMonitor::do_work(const Now& now) {
   next_sample_ns_ = now.steady_ns + sample_interval_ns;
 
   if (env_.config.is_simulated) {  // A real node has other threads for these.
-    state_.memory().poll(now.steady_ns);
+    replica_.memory().poll(now.steady_ns);
     log_.directory().poll(now.steady_ns);
   }
   traffic_.sample(perimeters_, now);
@@ -38,15 +38,15 @@ int HealthMonitor::do_work(const Now& now) {
 void HealthMonitor::sample() {
   now_ns_ = env_.clock.steady_ns();
   const auto now_ms = static_cast<std::uint64_t>(now_ns_ / 1'000'000);
-  BatchPool& pool = state_.execution().pool();
+  BatchPool& pool = replica_.execution().pool();
   const std::uint64_t durable = pool.durable().read();
   const std::uint64_t executed = pool.executed_by_all();
-  const ExecutorActivity activity = state_.activity();
+  const ExecutorActivity activity = replica_.activity();
 
   const bool can_write = !log_.lacks_space() && !log_.directory().are_files_gone();
   disk_.update(now_ms, durable < pool.sealed() && can_write, durable);
   // Corrupt memory can hold an executor in the middle of a batch.
-  const bool can_execute = !state_.execution().corruption().is_raised();
+  const bool can_execute = !replica_.execution().corruption().is_raised();
   batches_.update(now_ms, executed < pool.committed().read() && can_execute, executed + activity.messages);
   handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
 }
@@ -64,9 +64,9 @@ void HealthMonitor::watch_stall() {
 /// Heartbeats keep a session and its replies while requests are rejected, so a user could keep the memory full.
 void HealthMonitor::watch_full_memory() {
   constexpr std::uint64_t min_held_bytes = 4U << 20U;
-  if (!log_.member().leadership().memory_full.load(std::memory_order_relaxed) || state_.halted_before()) return;
+  if (!log_.member().leadership().memory_full.load(std::memory_order_relaxed) || replica_.halted_before()) return;
 
-  Execution& execution = state_.execution();
+  Execution& execution = replica_.execution();
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const HolderRanking ranking = execution.executor(i).reply_holders().read();
     for (const auto& [principal, bytes] : ranking.largest()) {
@@ -83,7 +83,7 @@ void HealthMonitor::watch_full_memory() {
 /// The journal still reaches from the present state, so a new snapshot is all that a restart needs.
 void HealthMonitor::replace_missing_snapshot() {
   const std::uint64_t missing = log_.directory().missing_snapshot();
-  if (missing == 0 || state_.is_log_only() || !state_.execution().snapshots()->require_snapshot(missing + 1)) return;
+  if (missing == 0 || replica_.is_log_only() || !replica_.execution().snapshots()->require_snapshot(missing + 1)) return;
 
   log(LogLevel::warning, "snapshot", "{}: the snapshot of batch {} was deleted; taking a new one", env_.config.data,
       missing);
@@ -98,7 +98,7 @@ void HealthMonitor::publish_outage() {
 
   const bool has_corrupt_memory = symptoms.has(Condition::corrupt_memory);
   // A crash closes the gate, and only a node without files outlives it.
-  const bool has_crashed = symptoms.has(Condition::files_gone) && state_.execution().gate().is_closed();
+  const bool has_crashed = symptoms.has(Condition::files_gone) && replica_.execution().gate().is_closed();
   const Outage outage{.cause = told != symptoms.end() ? told->condition : Condition::no_leader,
                       .is_lasting = has_long_lacked_leader(),
                       .is_closed = has_corrupt_memory || symptoms.has(Condition::files_gone),
@@ -127,7 +127,7 @@ void HealthMonitor::publish_outage() {
 
 bool HealthMonitor::is_journal_blocked() {
   constexpr std::uint64_t max_wait_ms = 5000;
-  BatchPool& pool = state_.execution().pool();
+  BatchPool& pool = replica_.execution().pool();
   const std::uint64_t durable = pool.durable().read();
 
   full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), log_.lacks_space() && durable < pool.sealed(),
@@ -145,7 +145,7 @@ bool HealthMonitor::is_behind(const Symptoms& symptoms) {
   const bool has_problem = is_certain || member.is_stale(now_ns_) || !member.problem.detail.empty();
 
   unhealthy_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), has_problem, 0);
-  return !state_.is_log_only() && (is_certain || unhealthy_.current_ms() >= election_patience_ms());
+  return !replica_.is_log_only() && (is_certain || unhealthy_.current_ms() >= election_patience_ms());
 }
 
 bool HealthMonitor::has_long_lacked_leader() {
@@ -189,7 +189,7 @@ Symptoms HealthMonitor::symptoms() {
 Symptoms HealthMonitor::service_symptoms() const {
   using enum Condition;
   Symptoms symptoms;
-  const bool is_corrupt = state_.execution().corruption().is_raised();
+  const bool is_corrupt = replica_.execution().corruption().is_raised();
   if (is_corrupt) symptoms.add(corrupt_memory, "the node's memory is corrupt");
   if (log_.directory().are_files_gone()) {
     symptoms.add(files_gone, log_.directory().evidence());
@@ -199,10 +199,10 @@ Symptoms HealthMonitor::service_symptoms() const {
   if (log_.failed()) symptoms.add(failed, log_.failure().message);
   if (is_stopping_) symptoms.add(stopping, "the node is stopping");
   if (!is_stopping_) add_hang(symptoms);
-  if (state_.fence()) symptoms.add(fenced, "the node is fenced");
-  if (state_.halted_before()) symptoms.add(halted, "the node is halted");
-  if (state_.awaits_verdict()) symptoms.add(awaiting_verdict, "the member waits for the verdict on a crash");
-  if (is_corrupt && !state_.has_room_for_copy())
+  if (replica_.fence()) symptoms.add(fenced, "the node is fenced");
+  if (replica_.halted_before()) symptoms.add(halted, "the node is halted");
+  if (replica_.awaits_verdict()) symptoms.add(awaiting_verdict, "the member waits for the verdict on a crash");
+  if (is_corrupt && !replica_.has_room_for_copy())
     symptoms.add(disk_full, "the disk has no room for a copy of the corrupt state");
 
   add_replication_symptoms(symptoms);
@@ -258,29 +258,29 @@ void HealthMonitor::add_member_symptoms(Symptoms& symptoms) const {
 
 void HealthMonitor::add_host_symptoms(Symptoms& symptoms) const {
   using enum Condition;
-  if (state_.memory().is_full()) symptoms.add(memory_full, "the memory is full, so the cluster rejects requests");
+  if (replica_.memory().is_full()) symptoms.add(memory_full, "the memory is full, so the cluster rejects requests");
   if (are_credentials_stale_())
     symptoms.add(stale_credentials, "a credential or a certificate has expired, or cannot be loaded");
-  if (const std::uint32_t faults = state_.memory_faults().host_faults; faults != 0)
+  if (const std::uint32_t faults = replica_.memory_faults().host_faults; faults != 0)
     symptoms.add(memory_fault, fmt::format("the state was corrupt in memory {}, but not in its replay",
                                            faults == 1 ? "once" : fmt::format("{} times", faults)));
   if (symptoms.has(files_gone)) return;
 
-  if (state_.checkpoints().log_failed()) symptoms.add(hash_log_failed, "the hash log cannot be written");
-  const ActorLog* const actor_log = state_.actor_log();
+  if (replica_.checkpoints().log_failed()) symptoms.add(hash_log_failed, "the hash log cannot be written");
+  const ActorLog* const actor_log = replica_.actor_log();
   if (actor_log != nullptr && (actor_log->failed() || actor_log->has_reopening_failed()))
     symptoms.add(log_failed, "the actor log cannot be written");
   if (has_log_reopening_failed()) symptoms.add(log_failed, "the log file cannot be reopened");
 
   const bool has_other_cause = symptoms.has(disk_full) || symptoms.has(corrupt_memory);
-  if (state_.snapshots() != nullptr && !state_.snapshots()->reply().failure.empty() && !has_other_cause)
+  if (replica_.snapshots() != nullptr && !replica_.snapshots()->reply().failure.empty() && !has_other_cause)
     symptoms.add(snapshot_failed, "the last snapshot has failed");
-  if (state_.has_copy_failed()) symptoms.add(snapshot_failed, "the node cannot save a copy of its corrupt state");
+  if (replica_.has_copy_failed()) symptoms.add(snapshot_failed, "the node cannot save a copy of its corrupt state");
 }
 
 void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
   using enum Condition;
-  Execution& execution = state_.execution();
+  Execution& execution = replica_.execution();
   std::uint64_t stuck_by_kind[3] = {};
   std::uint64_t stopped_links = 0;
   std::uint64_t failed_saves = 0;
@@ -302,9 +302,9 @@ void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
   if (stopped_links != 0) symptoms.add(stopped_link, pluralize(stopped_links, "stopped link"));
   if (failed_saves != 0) symptoms.add(save_failed, "a hosted object cannot be saved");
   if (execution.has_suspended_query()) symptoms.add(suspended_query, "a query handler is suspended");
-  if (state_.has_replay_differed()) symptoms.add(replay_differs, "the replay at the start gave another state");
+  if (replica_.has_replay_differed()) symptoms.add(replay_differs, "the replay at the start gave another state");
 
-  if (const std::size_t skips = state_.recent_skips().size(); skips != 0)
+  if (const std::size_t skips = replica_.recent_skips().size(); skips != 0)
     symptoms.add(skipped, pluralize(skips, "skipped crash"));
   const std::vector<Bans::ActiveBan> bans = execution.bans().active(log_.clock().wall_ns());
   if (!bans.empty()) symptoms.add(banned, pluralize(bans.size(), "ban"));
@@ -312,7 +312,7 @@ void HealthMonitor::add_program_symptoms(Symptoms& symptoms) const {
     symptoms.add(wide_ban, "a ban covers all users or all actors");
   if (execution.restricts_queries_of_all_users()) symptoms.add(wide_ban, "a query is restricted for all users");
 
-  const std::vector<std::uint32_t>& untracked = state_.memory_faults().untracked_types;
+  const std::vector<std::uint32_t>& untracked = replica_.memory_faults().untracked_types;
   const auto name_of = [&](std::uint32_t type) { return std::string(env_.application.actor(type)->name); };
   if (!untracked.empty())
     symptoms.add(untracked_write, "a handler makes untracked writes to " + join(untracked, " and ", name_of));
@@ -327,7 +327,7 @@ std::string HealthMonitor::find_stuck_thread(std::uint64_t limit_ms) const {
 
 /// Omits the actor's key, because the health checks need no credentials.
 std::string HealthMonitor::with_running_handler(const char* problem) const {
-  const std::optional<InvocationInfo> running = state_.running_invocation();
+  const std::optional<InvocationInfo> running = replica_.running_invocation();
   if (!running) return problem;
   return fmt::format("{} in {}", problem,
                      fmt::to_string(describe_invocation(env_.application, *running, /*shows_key=*/false)));

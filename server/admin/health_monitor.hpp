@@ -26,10 +26,10 @@ namespace lockstep {
 class HealthMonitor final : public Agent {
  public:
   /// The first entries of `runners` must be the client I/O threads. All arguments must outlive the monitor.
-  HealthMonitor(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log,
+  HealthMonitor(const NodeEnvironment& env, LocalReplica& replica, CommitLog& commit_log,
                 const std::vector<std::unique_ptr<Runner>>& runners,
                 const std::vector<std::unique_ptr<Perimeter>>& perimeters)
-      : env_(env), state_(state), log_(commit_log), runners_(runners), perimeters_(perimeters) {}
+      : env_(env), replica_(replica), log_(commit_log), runners_(runners), perimeters_(perimeters) {}
 
   [[nodiscard]] std::string_view name() const override { return "health"; }
   /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
@@ -75,7 +75,7 @@ class HealthMonitor final : public Agent {
   void add_program_symptoms(Symptoms& symptoms) const;
 
   const NodeEnvironment& env_;
-  StateMachine& state_;
+  LocalReplica& replica_;
   CommitLog& log_;
   const std::vector<std::unique_ptr<Runner>>& runners_;
   const std::vector<std::unique_ptr<Perimeter>>& perimeters_;

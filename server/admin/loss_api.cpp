@@ -51,7 +51,7 @@ std::string describe_send(const Application& application, const SkippedSend& sen
 }  // namespace
 
 std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_details) {
-  const Execution& execution = node.state.execution();
+  const Execution& execution = node.replica.execution();
   const std::vector<SkippedSend> sends = has_details ? execution.skipped_sends() : std::vector<SkippedSend>();
 
   std::vector<NodeStatus::Loss> described;
@@ -65,7 +65,7 @@ std::vector<NodeStatus::Loss> describe_losses(const NodeView& node, bool has_det
 
 std::string handle_dismiss_request(const NodeView& node, std::map<std::string, std::string> parameters,
                                    const OperatorName& caller) {
-  const Execution& execution = node.state.execution();
+  const Execution& execution = node.replica.execution();
   const auto reply = [&](const char* outcome, const std::string& message) {
     return json_text({{"schema", "lockstep.cluster.dismiss/1"},
                       {"outcome", outcome},

@@ -227,7 +227,7 @@ std::uint64_t sum_over_executors(Execution& execution, const auto& value_of) {
   return total;
 }
 
-void add_handler_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {
+void add_handler_samples(const Application& application, LocalReplica& replica, std::vector<Sample>& all) {
   const HandlerList list(application);
   const std::span<const ListedHandler> handlers = list.all();
   const auto add = [&](const char* name, const char* help, const auto& value_of) {
@@ -244,7 +244,7 @@ void add_handler_samples(const Application& application, StateMachine& state, st
   };
   const auto sum = [&](std::size_t i, const auto& value_of) {
     const Application::Dispatch& dispatch = application.dispatch(handlers[i].type->id, handlers[i].message_type);
-    return sum_over_executors(state.execution(), [&](ActorMetrics& metrics) { return value_of(metrics.of(dispatch)); });
+    return sum_over_executors(replica.execution(), [&](ActorMetrics& metrics) { return value_of(metrics.of(dispatch)); });
   };
   const auto invocations = [&](std::size_t i) {
     const std::size_t counter = handlers[i].kind == HandlerKind::outcome ? 1 : 0;
@@ -257,7 +257,7 @@ void add_handler_samples(const Application& application, StateMachine& state, st
   add("lockstep_handler_invocations_total", "Requests, queries, actor messages and timers, by handler.", invocations);
   add("lockstep_handler_refusals_total", "Invocations that ended with a refusal.", refusals);
   add("lockstep_handler_slow_total", "Invocations that were seen to use over 100 ms of CPU time.",
-      [&](std::size_t i) { return state.slow_handlers().count(i); });
+      [&](std::size_t i) { return replica.slow_handlers().count(i); });
 }
 
 void add_actor_samples(const Application& application, Execution& execution, std::vector<Sample>& all) {
@@ -327,8 +327,8 @@ void add_application_samples(const Application& application, Execution& executio
   std::ranges::sort(all.begin() + first, all.end(), {}, name_and_labels);
 }
 
-void add_state_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {
-  Execution& execution = state.execution();
+void add_state_samples(const Application& application, LocalReplica& replica, std::vector<Sample>& all) {
+  Execution& execution = replica.execution();
   double shard_bytes = 0;
   double delayed = 0;
   double hints = 0;
@@ -348,9 +348,9 @@ void add_state_samples(const Application& application, StateMachine& state, std:
     all.push_back({kind, name, help, value, {}});
   };
   add(gauge, "lockstep_state_bytes", "Size of the state. A snapshot is smaller by the pages of zeros.",
-      static_cast<double>(std::max(state.state_bytes(), arena_bytes)));
+      static_cast<double>(std::max(replica.state_bytes(), arena_bytes)));
   add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
-      shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));
+      shard_bytes / static_cast<double>(replica.genesis().shard_memory_bytes));
   add(counter, "lockstep_prefetches_total", "Entries that were prefetched because of a hint.", hints);
   add(counter, "lockstep_snapshot_delayed_batches_total", "Times an executor delayed a batch for a snapshot.", delayed);
 }
@@ -377,7 +377,7 @@ void add_executor_samples(Execution& execution, std::vector<Sample>& all) {
   }
 }
 
-void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
+void add_stored_reply_samples(LocalReplica& replica, std::vector<Sample>& all) {
   const auto add = [&](const char* name, const char* help, const auto& bytes_of) {
     for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large}) {
       const char* const label = pool == ReplyStore::small ? "small" : "large";
@@ -386,20 +386,20 @@ void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
   };
   add("lockstep_stored_reply_bytes", "Memory of the replies that are stored for retries.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
-    for (std::uint32_t i = 0; i < state.execution().executors(); ++i)
-      bytes += state.execution().executor(i).reply_bytes(pool);
+    for (std::uint32_t i = 0; i < replica.execution().executors(); ++i)
+      bytes += replica.execution().executor(i).reply_bytes(pool);
     return bytes;
   });
   add("lockstep_stored_reply_limit_bytes", "The part of reply_bytes that a pool has.",
-      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(state.genesis().reply_bytes, pool); });
+      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(replica.genesis().reply_bytes, pool); });
   add("lockstep_user_reply_bytes", "The stored replies of users with signed tokens.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
-    for (std::uint32_t i = 0; i < state.execution().executors(); ++i)
-      bytes += state.execution().executor(i).user_reply_bytes(pool);
+    for (std::uint32_t i = 0; i < replica.execution().executors(); ++i)
+      bytes += replica.execution().executor(i).user_reply_bytes(pool);
     return bytes;
   });
-  const std::uint64_t lowered_bytes = std::uint64_t{state.user_reply_kib()} << 10U;
-  const std::uint64_t limit_bytes = lowered_bytes != 0 ? lowered_bytes : state.genesis().reply_bytes;
+  const std::uint64_t lowered_bytes = std::uint64_t{replica.user_reply_kib()} << 10U;
+  const std::uint64_t limit_bytes = lowered_bytes != 0 ? lowered_bytes : replica.genesis().reply_bytes;
   add("lockstep_user_reply_limit_bytes", "The part of a pool that this node's memory allows for users.",
       [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(limit_bytes, pool); });
 }
@@ -470,16 +470,16 @@ std::vector<Sample> node_samples(const NodeView& node) {
                  "Polls of the Raft thread that took over 10 ms of CPU time.",
                  static_cast<double>(polls.long_polls()),
                  {}});
-  gauge("lockstep_release", "Release number of the application that this node runs.", node.state.genesis().release);
+  gauge("lockstep_release", "Release number of the application that this node runs.", node.replica.genesis().release);
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
-        node.state.halted_before() ? 1.0 : 0.0);
+        node.replica.halted_before() ? 1.0 : 0.0);
   gauge("lockstep_skipped_crashes", "Skips of handlers that crash this build of the program, in the last day.",
-        node.state.recent_skips().size());
+        node.replica.recent_skips().size());
   gauge("lockstep_journal_corrupt", "1 if an old journal segment is corrupt or unreadable.",
         node.log.replicator().is_journal_corrupt() ? 1.0 : 0.0);
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
-  const MemoryBudget memory = node.state.memory().budget();
+  const MemoryBudget memory = node.replica.memory().budget();
   if (memory.use.used_bytes != 0) {  // Otherwise /proc or the cgroup is unreadable.
     gauge("lockstep_memory_used_bytes", "Memory that counts against the limit and cannot be reclaimed.",
           memory.use.used_bytes);
@@ -488,7 +488,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
           memory.write_limit_bytes());
   }
   gauge("lockstep_memory_full", "1 if this node's memory use has reached the write limit.",
-        node.state.memory().is_full());
+        node.replica.memory().is_full());
   const cluster::MemberHealth own_health = node.log.replicator().health();
   gauge("lockstep_cluster_data_lost",
         "1 if the cluster may have lost acknowledged batches, or this member lacks some that it had stored.",
@@ -509,7 +509,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
         {.self = node.env.config.cluster_node,
          .status = node.member_status(),
          .accepts_requests = !node.is_status_stale() && member->leadership().sequencing.load(std::memory_order_relaxed),
-         .is_fenced = node.state.fence().has_value(),
+         .is_fenced = node.replica.fence().has_value(),
          .members = member->replicator()->members(),
          .leaders_total = member->replicator()->counters().leaders_total.value()},
         all);
@@ -526,20 +526,20 @@ std::vector<Sample> node_samples(const NodeView& node) {
                  {}});
   add_clock_samples(node.log.clock().status(), all);
   add_reactor_samples(node.env.reactors, all);
-  if (const SnapshotAgent* snapshots = node.state.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
-  if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
-  add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
+  if (const SnapshotAgent* snapshots = node.replica.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
+  if (const ActorLog* actor_log = node.replica.actor_log()) add_actor_log_samples(*actor_log, all);
+  add_latency_samples(node.perimeters, node.log, node.replica.batch_timer(), all);
   add_rejection_samples(node.perimeters, all);
-  if (!node.state.has_state()) return all;
+  if (!node.replica.has_state()) return all;
 
-  add_actor_samples(node.env.application, node.state.execution(), all);
-  add_application_samples(node.env.application, node.state.execution(), all);
-  add_handler_samples(node.env.application, node.state, all);
-  add_state_samples(node.env.application, node.state, all);
+  add_actor_samples(node.env.application, node.replica.execution(), all);
+  add_application_samples(node.env.application, node.replica.execution(), all);
+  add_handler_samples(node.env.application, node.replica, all);
+  add_state_samples(node.env.application, node.replica, all);
   add_session_samples(node.log.sequencer(), all);
-  add_executor_samples(node.state.execution(), all);
-  add_stored_reply_samples(node.state, all);
-  add_trap_samples(node.state.execution(), all);
+  add_executor_samples(node.replica.execution(), all);
+  add_stored_reply_samples(node.replica, all);
+  add_trap_samples(node.replica.execution(), all);
   return all;
 }
 

@@ -40,7 +40,7 @@ bool has_request(const BatchView& batch) {
 
 /// Returns the hashes of the first hashed batch from `batch` on, or zeros.
 Checkpoint find_hashes(const NodeView& node, std::uint64_t batch) {
-  if (const auto recent = node.state.checkpoints().find(batch)) return *recent;
+  if (const auto recent = node.replica.checkpoints().find(batch)) return *recent;
   const auto entries = read_hash_entries_from(node.env.reactor().blocking_disk(), node.env.config.data, batch, 1);
   if (!entries || entries->empty()) return {};
   return checkpoint_of(entries->front());
@@ -70,7 +70,7 @@ Result<bool> find_unhashed_term(const NodeView& node, const cluster::Fence& fenc
     if (!batch) break;
     if (unhashed_term && unhashed_term != reader.term()) return true;
     if (has_request(*batch)) unhashed_term = reader.term();
-    if (is_checkpoint(*batch, node.state.genesis().checkpoint_interval)) unhashed_term.reset();
+    if (is_checkpoint(*batch, node.replica.genesis().checkpoint_interval)) unhashed_term.reset();
   }
   return false;
 }
@@ -90,20 +90,20 @@ Result<HistoryBreak> find_break_over(const NodeView& node, std::uint64_t batch) 
 }
 
 MemberReport report_of(const NodeView& node, std::uint64_t batch) {
-  StateMachine& state = node.state;
+  LocalReplica& replica = node.replica;
   const HistoryBreak known_break = node.log.replicator().last_break();
   MemberReport report{.node = node.log.member().self(),
-                      .incarnation = state.identity().incarnation,
-                      .cluster = state.identity().cluster_id.hex(),
+                      .incarnation = replica.identity().incarnation,
+                      .cluster = replica.identity().cluster_id.hex(),
                       .data = node.env.config.data,
                       .leader = node.log.replicator().status().leader,
                       .serves = node.accepts_records(),
-                      .executes = !state.is_log_only(),
-                      .is_agreed = state.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
+                      .executes = !replica.is_log_only(),
+                      .is_agreed = replica.execution().snapshots()->agreed_index.load(std::memory_order_relaxed) != 0,
                       .last_batch = node.log.sealed_index(),
-                      .last_break = state.execution().snapshots()->last_break(),
+                      .last_break = replica.execution().snapshots()->last_break(),
                       .epoch = known_break.last_batch,
-                      .resumed_batch = state.resumed_batch()};
+                      .resumed_batch = replica.resumed_batch()};
   for (const cluster::MemberView& each : node.log.replicator().members())
     if (each.member.role == consensus::MemberRole::voter) report.voters.push_back(each.member.id);
 
@@ -114,23 +114,23 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
     report.root = hashes.root.hex();
     report.effects = hashes.effects.hex();
   }
-  if (batch != 0 && state.is_log_only()) report.has_later_requests = find_later_requests(node, batch).value_or(true);
+  if (batch != 0 && replica.is_log_only()) report.has_later_requests = find_later_requests(node, batch).value_or(true);
   if (batch != 0 && batch <= known_break.equal_batch)
     report.earlier_break = find_break_over(node, batch).value_or(HistoryBreak());
-  if (!state.fence()) return report;
+  if (!replica.fence()) return report;
 
   // The replicator changes the stored fence.
   const auto member = cluster::read_member_state(node.env.reactor().blocking_disk(), node.env.config.data);
-  const std::optional<cluster::Fence> fence = member && member->fence ? member->fence : state.fence();
-  report.last_break = state.identity().confirmed_break;
+  const std::optional<cluster::Fence> fence = member && member->fence ? member->fence : replica.fence();
+  report.last_break = replica.identity().confirmed_break;
   report.fenced_batch = fence->batch;
   report.reason = fence->text();
   report.has_state = !fence->has_lost_state();
   report.lacks_objects = node.env.application.has_hosted_objects() && !fence->has_objects;
   report.is_fetching = fence->next == cluster::Fence::Next::fetch;
 
-  const HardState& stored = state.identity();
-  const cluster::Rejoin rejoin = cluster::rejoin_after(known_break, *fence, stored, state.last_served().batch);
+  const HardState& stored = replica.identity();
+  const cluster::Rejoin rejoin = cluster::rejoin_after(known_break, *fence, stored, replica.last_served().batch);
   report.is_rejoining = rejoin == cluster::Rejoin::fetches;
   report.keeps_state = rejoin == cluster::Rejoin::keeps_state && fence->next == cluster::Fence::Next::wait;
   report.snapshot_batch = stored.snapshot_index;
@@ -144,11 +144,11 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
     report.equal_seq = after->equal_seq;
 
   const bool is_resuming = fence->next == cluster::Fence::Next::propose || fence->next == cluster::Fence::Next::resume;
-  report.is_restarting = state.has_unfence_order() || is_resuming || report.voters.empty();
+  report.is_restarting = replica.has_unfence_order() || is_resuming || report.voters.empty();
   if (batch != 0) report.has_unhashed_term = find_unhashed_term(node, *fence).value_or(true);
-  report.served_batch = state.last_served().batch;
-  report.served_seq = state.last_served().seq;
-  report.served_effects = state.last_served().effects.hex();
+  report.served_batch = replica.last_served().batch;
+  report.served_seq = replica.last_served().seq;
+  report.served_effects = replica.last_served().effects.hex();
   return report;
 }
 
@@ -156,7 +156,7 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
 Result<DataDirectory> open_journal_after(const NodeView& node, std::uint64_t batch) {
   Disk& disk = node.env.reactor().blocking_disk();
   auto own = LOCKSTEP_TRY(DataDirectory::open(disk, node.env.config.data));
-  if (own.first().batch <= batch || !node.state.fence()) return own;
+  if (own.first().batch <= batch || !node.replica.fence()) return own;
 
   if (const std::optional<std::string> path = newest_bundle(own.path())) {
     auto bundle = DataDirectory::open(disk, *path);
@@ -200,13 +200,13 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
         append_operator_record(node, {caller, RecordKind::history_break, object_bytes(range)});
     if (receipt != RecordReceipt::not_leader)
       log(LogLevel::warning, "admin", "recording a break in the history: {}", range.text());
-  } else if (step == "fence" && node.env.is_member() && !node.state.is_log_only()) {
+  } else if (step == "fence" && node.env.is_member() && !node.replica.is_log_only()) {
     node.log.replicator().order_fence(numbers["batch"]);
   } else if (step == "resume") {
-    LOCKSTEP_TRY(node.state.order_unfence(range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume,
+    LOCKSTEP_TRY(node.replica.order_unfence(range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume,
                                           range, caller));
   } else if (step == "fetch") {
-    LOCKSTEP_TRY(node.state.order_unfence(cluster::Fence::Next::fetch, {}, caller));
+    LOCKSTEP_TRY(node.replica.order_unfence(cluster::Fence::Next::fetch, {}, caller));
   } else {
     return fail(ErrorCode::usage, "invalid step; use `lockstep recover unfence`");
   }

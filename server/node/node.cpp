@@ -106,9 +106,9 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   ReleaseHandover unused;
   if (handover == nullptr) handover = &unused;
   RecoveredNode recovered = LOCKSTEP_TRY(recover_and_report(*env, *directory, progress, *handover));
-  if (recovered.state == nullptr) env->read_cache->stop();
+  if (recovered.replica == nullptr) env->read_cache->stop();
   std::unique_ptr<Node> node =
-      LOCKSTEP_TRY(recovered.state == nullptr ? open_repair_node(*env, std::move(recovered))
+      LOCKSTEP_TRY(recovered.replica == nullptr ? open_repair_node(*env, std::move(recovered))
                                               : open_serving_node(*env, std::move(recovered), *handover));
   directory->keep();
   node->environment_ = std::move(env);

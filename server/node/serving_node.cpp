@@ -31,7 +31,7 @@
 #include "server/node/node.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/recovery/node_recovery.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
@@ -91,7 +91,7 @@ std::vector<ClientSockets> assign_to_threads(std::vector<ClientSockets> inherite
 /// start, and destroy it after they have stopped.
 class FileSaver {
  public:
-  FileSaver(const NodeEnvironment& env, StateMachine& state, DirectoryWatcher& directory);
+  FileSaver(const NodeEnvironment& env, LocalReplica& replica, DirectoryWatcher& directory);
   /// Writes everything that is still pending.
   ~FileSaver();
   FileSaver(const FileSaver&) = delete;
@@ -107,8 +107,8 @@ class FileSaver {
   std::optional<PeriodicThread> thread_;
 };
 
-FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, DirectoryWatcher& directory)
-    : clock_(env.clock), directory_(directory), checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
+FileSaver::FileSaver(const NodeEnvironment& env, LocalReplica& replica, DirectoryWatcher& directory)
+    : clock_(env.clock), directory_(directory), checkpoints_(replica.checkpoints()), markers_(replica.crash_markers()) {
   if (const auto detached = markers_.detach(env.disk(), env.config.data); !detached)
     log(LogLevel::warning, "node",
         "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
@@ -135,14 +135,14 @@ void FileSaver::save(CheckpointAgent::OnFullDisk on_full_disk) {
   checkpoints_.save(on_full_disk);
 }
 
-/// The Node that is used unless the journal needs repair. It connects client I/O to the commit log and the state
-/// machine, and starts and stops their threads.
+/// The Node that is used unless the journal needs repair. It connects client I/O to the commit log and the local
+/// replica, and starts and stops their threads.
 class ServingNode final : public Node {
  public:
-  ServingNode(const NodeEnvironment& env, std::unique_ptr<StateMachine> state, std::unique_ptr<CommitLog> commit_log)
+  ServingNode(const NodeEnvironment& env, std::unique_ptr<LocalReplica> replica, std::unique_ptr<CommitLog> commit_log)
       : env_(env),
         config_(env.config),
-        state_(std::move(state)),
+        replica_(std::move(replica)),
         log_(std::move(commit_log)),
         member_(log_->member()) {}
   ~ServingNode() override { (void)stop(); }
@@ -156,21 +156,21 @@ class ServingNode final : public Node {
   }
   void start() override {
     started_ = true;
-    state_->enable_hash_log_pruning();
-    state_->remove_unused_snapshots();
+    replica_->enable_hash_log_pruning();
+    replica_->remove_unused_snapshots();
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
-      state_->execution().traps(i).report_to(&trap_log_.sink(i));
-    state_->execution().start_memory_checks();
+      replica_->execution().traps(i).report_to(&trap_log_.sink(i));
+    replica_->execution().start_memory_checks();
     trap_log_.start();
-    files_.emplace(env_, *state_, log_->directory());
+    files_.emplace(env_, *replica_, log_->directory());
     housekeeper_.emplace("housekeeping", std::chrono::seconds(10), [this] {
       backup_.release_snapshots();
       find_pending_release();
     });
     memory_thread_.emplace("memory", std::chrono::milliseconds(MemoryMonitor::poll_interval_ms),
                            [this] { poll_memory(); });
-    if (state_->records_evidence()) start_bundle_saver();
-    const bool elects_itself = !env_.is_member() && !state_->is_log_only();
+    if (replica_->records_evidence()) start_bundle_saver();
+    const bool elects_itself = !env_.is_member() && !replica_->is_log_only();
     const bool is_overdue = elects_itself && has_overdue_work();
     hold_queries(is_overdue);
     for (auto& runner : runners_) runner->start();
@@ -185,12 +185,12 @@ class ServingNode final : public Node {
   bool failed() const override { return log_->failed() && !log_->directory().check(); }
   const Error& failure() const override { return log_->failure(); }
   bool wants_reopening() const override {
-    return (log_->replicator().wants_reopening() || state_->has_unfence_order()) && !log_->directory().check();
+    return (log_->replicator().wants_reopening() || replica_->has_unfence_order()) && !log_->directory().check();
   }
   Result<void> keep_only_copy() override {
-    return log_->replicator().has_only_copy() ? state_->keep_corrupt_copy() : Result<void>();
+    return log_->replicator().has_only_copy() ? replica_->keep_corrupt_copy() : Result<void>();
   }
-  MemoryFaults memory_faults() const override { return state_->next_memory_faults(); }
+  MemoryFaults memory_faults() const override { return replica_->next_memory_faults(); }
   bool needs_full_scan() const override { return log_->replicator().is_journal_corrupt(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
   ClientEndpoints client_endpoints() const override { return endpoints_; }
@@ -200,7 +200,7 @@ class ServingNode final : public Node {
   BackupSource* backup_source() override { return &backup_; }
   cluster::Replicator* replicator() override { return &log_->replicator(); }
   std::vector<Result<void>> reload() override;
-  bool is_fenced() const override { return state_->fence().has_value(); }
+  bool is_fenced() const override { return replica_->fence().has_value(); }
   std::optional<consensus::Status> consensus_status() const override { return log_->replicator().status(); }
   cluster::MembershipChanger* membership_changer() const override { return &member_.changer(); }
   std::string summary() const override;
@@ -245,7 +245,7 @@ class ServingNode final : public Node {
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
   std::shared_ptr<ClientAccess> access_;
   TrapLog trap_log_{env_.layout.executors(), env_.config.data};
-  std::unique_ptr<StateMachine> state_;
+  std::unique_ptr<LocalReplica> replica_;
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices& member_;
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
@@ -256,20 +256,20 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
-  mutable HealthMonitor health_{env_, *state_, *log_, runners_, perimeters_};
+  mutable HealthMonitor health_{env_, *replica_, *log_, runners_, perimeters_};
   mutable BackupSource backup_{{.clock = env_.clock,
                                 .disk = config_.is_simulated ? &env_.reactor().blocking_disk() : nullptr,
                                 .directory = config_.data,
                                 .keeps_batches = config_.backup_kept_bytes != 0,
-                                .identity = state_->identity(),
-                                .genesis = state_->genesis(),
+                                .identity = replica_->identity(),
+                                .genesis = replica_->genesis(),
                                 .manifest = env_.application.schema(),
-                                .skips = state_->skips(),
-                                .execution = state_->execution(),
-                                .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints(),
-                                .snapshots = state_->snapshots()}};
+                                .skips = replica_->skips(),
+                                .execution = replica_->execution(),
+                                .checkpoints = replica_->is_log_only() ? nullptr : &replica_->checkpoints(),
+                                .snapshots = replica_->snapshots()}};
   mutable DisputeReplay dispute_replay_{env_};
-  mutable StateRescue rescue_{*state_, log_->replicator(), [this] { wake_threads(); }};
+  mutable StateRescue rescue_{*replica_, log_->replicator(), [this] { wake_threads(); }};
   std::optional<FileSaver> files_;                  // Set while the threads run.
   std::atomic<std::uint32_t> pending_release_ = 0;  // For the metrics. Relaxed: it publishes no other data.
   std::optional<PeriodicThread> housekeeper_;  // For work that can block for long, such as closing a deleted snapshot.
@@ -286,7 +286,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   access_->keep_copies();
   if (access_->has_jwks()) LOCKSTEP_TRY(make_token_verifier());
-  upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
+  upgrades_ = std::make_unique<UpgradeAgent>(env_, *replica_, *log_, handover.frozen_at_ns);
   // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
   // Clients without sessions stay connected to that node and cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
@@ -308,7 +308,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   }
   make_runners();
   health_.watch_credentials([this] { return are_credentials_stale(); });
-  if (config_.scrubs_in_simulation) state_->execution().start_memory_checks();
+  if (config_.scrubs_in_simulation) replica_->execution().start_memory_checks();
   if (!config_.admin.empty()) {
     admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
     admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
@@ -333,9 +333,9 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all = make_admin_handlers(
-      {env_, *state_, *log_, health_, *upgrades_, backup_, dispute_replay_, rescue_, perimeters_, endpoints_});
+      {env_, *replica_, *log_, health_, *upgrades_, backup_, dispute_replay_, rescue_, perimeters_, endpoints_});
   all.principal = [this](const std::string& issuer, const std::string& subject) {
-    return access_->principal_of(issuer, subject, state_->genesis().hash_secret);
+    return access_->principal_of(issuer, subject, replica_->genesis().hash_secret);
   };
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
@@ -357,7 +357,7 @@ AdminHandlers ServingNode::admin_handlers() const {
 }
 
 std::vector<Result<void>> ServingNode::reload() {
-  if (ActorLog* const actor_log = state_->actor_log()) actor_log->reopen();
+  if (ActorLog* const actor_log = replica_->actor_log()) actor_log->reopen();
   std::vector<Result<void>> results;
   if (admin_) results = {admin_->load_tokens(config_), admin_->load_certificate(config_)};
   if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
@@ -391,7 +391,7 @@ Result<void> ServingNode::make_token_verifier() {
                 fmt::format("the relay's principal in GroupLink must be below {}, because signed tokens (--jwks) use "
                             "the higher ones",
                             first_user));
-  tokens_ = std::make_unique<TokenVerifier>(*access_, state_->genesis().hash_secret,
+  tokens_ = std::make_unique<TokenVerifier>(*access_, replica_->genesis().hash_secret,
                                             [this] { return log_->clock().real_or_wall_ns(); });
   return {};
 }
@@ -405,22 +405,22 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     log_->sequencer().add_inbound(*inbound_.back());
     destinations.records = inbound_.back().get();
   }
-  for (std::uint32_t i = 0; state_->has_state() && i < env_.layout.executors(); ++i)
-    destinations.queries.push_back(&state_->execution().queries(i, index));
+  for (std::uint32_t i = 0; replica_->has_state() && i < env_.layout.executors(); ++i)
+    destinations.queries.push_back(&replica_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.outage = &health_.outage();
   destinations.memory_full = &member_.leadership().memory_full;
-  destinations.bans = &state_->execution().bans();
+  destinations.bans = &replica_->execution().bans();
   destinations.executor_of = executor_of_actor;
-  destinations.context = &state_->execution();
+  destinations.context = &replica_->execution();
   // A standalone node has no other leader to refer clients to. Their requests wait until it has elected itself, or fail
   // if it has halted.
   if (env_.is_member()) destinations.leadership = &member_.leadership();
-  destinations.halted = state_->halted_before().has_value();
+  destinations.halted = replica_->halted_before().has_value();
   destinations.member = member_.self();
   Perimeter::Options options;
   options.access = access_.get();
-  options.blocked = &state_->execution().blocked();
+  options.blocked = &replica_->execution().blocked();
   options.rates = rates_;
   if (tokens_ != nullptr) options.tokens = &tokens_->add_channel(env_.clock.steady_ns());
   options.serves_ipc = index == first_with_clients_ && !config_.ipc.empty();
@@ -429,7 +429,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (config_.poll_budget_bytes != 0) options.budget.bytes = config_.poll_budget_bytes;
   options.converts_on_threads = !config_.is_simulated;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
-  options.max_poll_gap_ns = max_key_wait_ns(state_->genesis());
+  options.max_poll_gap_ns = max_key_wait_ns(replica_->genesis());
   options.max_output_bytes = config_.output_limit_bytes;
   const std::uint32_t client_threads = config_.perimeters - first_with_clients_;
   options.shares.memory_bytes = config_.client_memory_bytes / client_threads;
@@ -448,28 +448,28 @@ void ServingNode::make_perimeter(std::uint32_t index) {
                           .send_timeout_ns = options.frame_timeout_ns,
                           .max_connections = config_.max_connections / client_threads + Forwarder::spare_connections,
                           .max_memory_bytes = options.shares.memory_bytes};
-  options.shares.max_reply_bytes = state_->genesis().message_bytes;
-  options.shares.hash_secret = state_->genesis().hash_secret;
+  options.shares.max_reply_bytes = replica_->genesis().message_bytes;
+  options.shares.hash_secret = replica_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;
-  options.codec.reply_window = state_->genesis().reply_window;
-  options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
-  options.codec.idempotency_window_ms = state_->genesis().idempotency_window_ms;
-  options.codec.max_key_wait_ns = max_key_wait_ns(state_->genesis());
-  if (state_->genesis().release > 1)  // The latest upgrade was no later than this start.
+  options.codec.reply_window = replica_->genesis().reply_window;
+  options.codec.session_expiry_ms = replica_->genesis().session_expiry_ms;
+  options.codec.idempotency_window_ms = replica_->genesis().idempotency_window_ms;
+  options.codec.max_key_wait_ns = max_key_wait_ns(replica_->genesis());
+  if (replica_->genesis().release > 1)  // The latest upgrade was no later than this start.
     options.codec.old_retries_until_ns =
         log_->clock().real_ns() + std::int64_t{options.codec.idempotency_window_ms} * 1'000'000;
   // The secret tells two clusters with one name apart. The ID tells a restored cluster from its original.
-  if (const HashSecret& secret = state_->genesis().hash_secret; secret != unknown_hash_secret)
-    options.codec.cluster_tag = siphash13(secret, object_bytes(state_->identity().cluster_id));
+  if (const HashSecret& secret = replica_->genesis().hash_secret; secret != unknown_hash_secret)
+    options.codec.cluster_tag = siphash13(secret, object_bytes(replica_->identity().cluster_id));
   options.node = member_.self();
-  options.route_seed = xxh3_64_of(config_.route_seed.value_or(secure_random()), state_->identity().incarnation);
+  options.route_seed = xxh3_64_of(config_.route_seed.value_or(secure_random()), replica_->identity().incarnation);
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();
   io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(destinations), options));
   perimeters_.back()->serve_json(std::make_unique<http::JsonPayloads>(perimeters_.back()->codec_context()));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
-    perimeters_.back()->add_replies(state_->execution().replies(i, index));
+    perimeters_.back()->add_replies(replica_->execution().replies(i, index));
 }
 
 Result<void> ServingNode::listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited) {
@@ -500,12 +500,12 @@ void ServingNode::make_runners() {
   NodeAgents agents;
   for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
   agents.storage = {&log_->sequencer(), &log_->replicator()};
-  agents.monitors.push_back(&state_->start_monitoring());
-  if (state_->has_state()) agents.monitors.push_back(&state_->checkpoints());
-  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
+  agents.monitors.push_back(&replica_->start_monitoring());
+  if (replica_->has_state()) agents.monitors.push_back(&replica_->checkpoints());
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&replica_->execution().agent(i));
   agents.monitors.push_back(&health_);
   agents.monitors.push_back(upgrades_.get());
-  agents.snapshots = state_->snapshots();
+  agents.snapshots = replica_->snapshots();
   agents.tokens = tokens_.get();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
@@ -523,7 +523,7 @@ void ServingNode::close_journal() {
 
 void ServingNode::poll_memory() {
   try {
-    state_->memory().poll(env_.clock.steady_ns());
+    replica_->memory().poll(env_.clock.steady_ns());
   } catch (const std::bad_alloc&) {
     // A greedy handler has reached DataLimit. The crash must happen on that handler's thread, which records it.
   }
@@ -533,25 +533,25 @@ void ServingNode::find_pending_release() {
   if (config_.releases.empty()) return;
   try {
     const std::uint32_t newest = ReleaseExecutable::newest_in(config_.releases);
-    pending_release_.store(newest > state_->genesis().release ? newest : 0, std::memory_order_relaxed);
+    pending_release_.store(newest > replica_->genesis().release ? newest : 0, std::memory_order_relaxed);
   } catch (const std::bad_alloc&) {  // See poll_memory().
   }
 }
 
 void ServingNode::start_bundle_saver() {
-  bundles_.emplace(config_, *state_, [this] { wake_threads(); });
+  bundles_.emplace(config_, *replica_, [this] { wake_threads(); });
   log_->replicator().on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
 }
 
 /// Returns true if a timer or a deferred message is already due. Call before the threads start.
 bool ServingNode::has_overdue_work() const {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
-    if (state_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= log_->clock().real_ns()) return true;
+    if (replica_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= log_->clock().real_ns()) return true;
   return false;
 }
 
 void ServingNode::hold_queries(bool hold) {
-  state_->execution().hold_queries(hold);
+  replica_->execution().hold_queries(hold);
 }
 
 /// Waits until a standalone node has elected itself and, if `is_overdue`, has fired the timers that expired while it
@@ -559,11 +559,11 @@ void ServingNode::hold_queries(bool hold) {
 /// up and lets queries read the recovered state.
 void ServingNode::await_first_batches(bool is_overdue) {
   constexpr int max_wait_ms = 10'000;
-  const std::uint64_t no_op = std::max<std::uint64_t>(state_->replay_end().index, 1) + 1;
+  const std::uint64_t no_op = std::max<std::uint64_t>(replica_->replay_end().index, 1) + 1;
   const auto is_ready = [&] {
     return log_->replicator().health().problem.detail.empty() &&
            member_.leadership().sequencing.load(std::memory_order_relaxed) &&
-           (!is_overdue || state_->execution().pool().executed_by_all() > no_op);
+           (!is_overdue || replica_->execution().pool().executed_by_all() > no_op);
   };
   for (int ms = 0; ms < max_wait_ms && !is_ready() && !log_->failed() && !log_->lacks_space(); ++ms)
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -586,12 +586,12 @@ Result<void> ServingNode::stop() {
 
   const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
-  const bool is_corrupt = state_->execution().corruption().is_raised();
-  if (is_corrupt) state_->execution().scan_memory();  // The log then names the actor, whoever has raised the alarm.
-  const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
+  const bool is_corrupt = replica_->execution().corruption().is_raised();
+  if (is_corrupt) replica_->execution().scan_memory();  // The log then names the actor, whoever has raised the alarm.
+  const Result<void> recorded = replica_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
   // The evidence lets a member take part in a skip before it has heard from a leader again.
-  if (env_.is_member()) LOCKSTEP_TRY(state_->crash_file().end_serving());
-  if (ActorLog* const actor_log = state_->actor_log())
+  if (env_.is_member()) LOCKSTEP_TRY(replica_->crash_file().end_serving());
+  if (ActorLog* const actor_log = replica_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !is_switching_) save_final_state(durable_index);
   bundles_.reset();
@@ -606,7 +606,7 @@ Result<void> ServingNode::stop() {
 
 /// The snapshot comes first, because the save() of a hosted object may crash.
 void ServingNode::save_final_state(std::uint64_t durable_index) {
-  if (state_->is_log_only()) return;
+  if (replica_->is_log_only()) return;
   if (must_save_state()) save_snapshot(durable_index);
   if (!env_.application.has_hosted_objects()) return;
 
@@ -614,11 +614,11 @@ void ServingNode::save_final_state(std::uint64_t durable_index) {
     log(LogLevel::warning, "node", "cannot keep the hosted objects, so the next start checks them as after a kill: {}",
         kept.error().message);
   // A destructor may wait for a lock that interrupted code holds.
-  if (!config_.is_simulated) state_->execution().free_hosted_objects();
+  if (!config_.is_simulated) replica_->execution().free_hosted_objects();
 }
 
 Result<void> ServingNode::keep_objects() {
-  LOCKSTEP_TRY(state_->keep_final_objects());
+  LOCKSTEP_TRY(replica_->keep_final_objects());
   std::optional<cluster::Fence> fence = log_->replicator().fence();
   if (!fence || fence->has_lost_state()) return {};
 
@@ -627,7 +627,7 @@ Result<void> ServingNode::keep_objects() {
 }
 
 void ServingNode::save_snapshot(std::uint64_t durable_index) {
-  if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
+  if (const auto saved = replica_->save_final_snapshot(durable_index); !saved)
     log(LogLevel::warning, "node", "cannot save the state for the next start or `upgrade --data`: {}",
         saved.error().message);
   if (env_.is_member()) save_raft_entries();
@@ -641,7 +641,7 @@ void ServingNode::save_raft_entries() {
 
 /// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.
 bool ServingNode::must_save_state() const {
-  if (state_->execution().corruption().is_raised()) return false;
+  if (replica_->execution().corruption().is_raised()) return false;
   if (const auto& fence = log_->replicator().fence()) return log_->replicator().last_served() > fence->equal_batch;
   return config_.snapshot_on_shutdown && !wants_reopening();
 }
@@ -651,13 +651,13 @@ Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
   next = upgrades_->take_switch();
   if (!next.state) return stop();
   LOCKSTEP_TRY(next.state->set_position(next.activation.position));
-  if (!config_.is_simulated) state_->leave_memory_to_exec();
+  if (!config_.is_simulated) replica_->leave_memory_to_exec();
   return stop_and_keep_sockets(next.clients);
 }
 
 Result<void> ServingNode::stop_for_reopening(std::vector<ClientSockets>& kept) {
   // Only a member that has just learned the hash secret is back at once. Other clients should try another member.
-  return state_->genesis().hash_secret == unknown_hash_secret ? stop_and_keep_sockets(kept) : stop();
+  return replica_->genesis().hash_secret == unknown_hash_secret ? stop_and_keep_sockets(kept) : stop();
 }
 
 Result<void> ServingNode::stop_and_keep_sockets(std::vector<ClientSockets>& kept) {
@@ -711,7 +711,7 @@ void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
 }
 
 std::string ServingNode::summary() const {
-  const JournalPosition& end = state_->replay_end();
+  const JournalPosition& end = replica_->replay_end();
   return fmt::format("{}: {}, seq {}, chain {}; {} {}, durability {}, {}", config_.data, pluralize(end.index, "batch"),
                      end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
                      env_.layout.is_shared() ? "on the client I/O thread" : "on dedicated threads",
@@ -724,9 +724,9 @@ Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, Reco
                                                 ReleaseHandover& handover) {
   const bool is_handover = recovered.journal.is_handover;
   auto commit_log =
-      LOCKSTEP_TRY(CommitLog::open(env, *recovered.state, std::move(recovered.journal), std::move(recovered.member)));
+      LOCKSTEP_TRY(CommitLog::open(env, *recovered.replica, std::move(recovered.journal), std::move(recovered.member)));
   env.read_cache->stop();
-  auto node = std::make_unique<ServingNode>(env, std::move(recovered.state), std::move(commit_log));
+  auto node = std::make_unique<ServingNode>(env, std::move(recovered.replica), std::move(commit_log));
   LOCKSTEP_TRY(node->prepare(handover, is_handover));
   return node;
 }

@@ -15,8 +15,8 @@ constexpr std::chrono::milliseconds bundle_poll_interval(5);
 
 }  // namespace
 
-BundleSaver::BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors)
-    : config_(config), state_(state), wake_executors_(std::move(wake_executors)), thread_([this] { run(); }) {}
+BundleSaver::BundleSaver(const NodeConfig& config, LocalReplica& replica, std::function<void()> wake_executors)
+    : config_(config), replica_(replica), wake_executors_(std::move(wake_executors)), thread_([this] { run(); }) {}
 
 BundleSaver::~BundleSaver() {
   stop();
@@ -50,7 +50,7 @@ void BundleSaver::run() {
 }
 
 Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
-  Execution& execution = state_.execution();
+  Execution& execution = replica_.execution();
   // A member of the majority copies no memory pages. Its memory is known to be intact, and copying would delay its
   // executors.
   const auto pages_after = alarm.is_in_majority ? std::nullopt : std::optional(alarm.agreed_batch);
@@ -89,11 +89,11 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   saved_batch_ = evidence.header().last_batch;
   // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
   // member can execute a batch before its own disk has stored it.
-  while (!stopped_ && state_.execution().pool().durable().read() < saved_batch_)
+  while (!stopped_ && replica_.execution().pool().durable().read() < saved_batch_)
     std::this_thread::sleep_for(bundle_poll_interval);
-  state_.checkpoints().save();
+  replica_.checkpoints().save();
   // A member outside the majority is about to stop, and then keeps its hosted objects.
-  if (alarm.is_in_majority || !state_.execution().application().has_hosted_objects()) return write(alarm, evidence);
+  if (alarm.is_in_majority || !replica_.execution().application().has_hosted_objects()) return write(alarm, evidence);
   waiting_.emplace(alarm, std::move(evidence));
 } catch (const std::exception& error) {
   // Only log the error, such as std::bad_alloc for a large bundle, because the member must continue to serve.

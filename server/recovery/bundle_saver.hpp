@@ -16,7 +16,7 @@
 
 #include "replay/core/evidence.hpp"
 #include "cluster/recovery/divergence_monitor.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 
@@ -24,7 +24,7 @@ class BundleSaver {
  public:
   /// The saved diagnostics include each executor's log of recent handler writes, so each executor of `state` must have
   /// an EvidenceRecorder. `wake_executors` must be thread-safe.
-  BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
+  BundleSaver(const NodeConfig& config, LocalReplica& replica, std::function<void()> wake_executors);
   /// Calls stop(), and saves the bundle that has waited for the kept objects of a fenced member.
   ~BundleSaver();
 
@@ -41,7 +41,7 @@ class BundleSaver {
   [[nodiscard]] Evidence collect(const cluster::DivergenceAlarm& alarm);
 
   const NodeConfig& config_;
-  StateMachine& state_;
+  LocalReplica& replica_;
   std::function<void()> wake_executors_;
   std::uint64_t saved_batch_ = 0;  // Last batch covered by the diagnostics that were saved most recently.
   std::optional<std::pair<cluster::DivergenceAlarm, Evidence>> waiting_;

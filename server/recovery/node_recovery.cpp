@@ -394,7 +394,7 @@ Result<HashLogContent> hashes_up_to(Disk& disk, const std::string& directory, st
 }
 
 Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, const Genesis& genesis,
-                                                   StateMachine::ReplayPlan& plan) {
+                                                   LocalReplica::ReplayPlan& plan) {
   auto skips = LOCKSTEP_TRY(read_skips(env.disk(), env.config.data, /*force_scan=*/false, plan.scanned_from_index));
   auto loads = plan.start.shard_loads(CrashMarkers::read_shard_loads(env.disk(), env.config.data, genesis.shards));
   return plan.start.execution(env.application, genesis,
@@ -421,7 +421,7 @@ struct TrialResult {
 
 /// Replays the journal with this build and compares the state with the hash log. If `tail_index` is not 0, continues up
 /// to that batch and counts the handlers that run.
-Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
+Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis, LocalReplica::ReplayPlan& plan,
                                  std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
   ReplaySettings settings;
@@ -455,7 +455,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   return TrialResult{run.end.index, tail.handlers - run.handlers, run.handlers};
 }
 
-Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
+Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, LocalReplica::ReplayPlan& plan,
                              const LastBuild& last) {
   const NodeConfig& config = env.config;
   const std::string own = cluster::own_build().text();
@@ -505,7 +505,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
 
 /// If another build last ran the journal, checks by replay that this build gives the same results. Then records this
 /// build in `hard_state`. Fails with `diverged` if a state hash differs, or with `incompatible` if hashes are missing.
-Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
+Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, LocalReplica::ReplayPlan& plan,
                          HardStateFile& hard_state) {
   HardState next = hard_state.value();
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());
@@ -522,11 +522,11 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, Sta
 
 /// Records in `hard_state` whether the node has halted before a handler that keeps crashing, and if so, its state
 /// hashes. This lets admit_build() accept a later build that fixes the crash. Call before serving.
-Result<void> record_halt(StateMachine& state, HardStateFile& hard_state) {
-  if (state.awaits_verdict()) return {};
+Result<void> record_halt(LocalReplica& replica, HardStateFile& hard_state) {
+  if (replica.awaits_verdict()) return {};
 
-  const bool halted = state.halted_before().has_value();
-  if (halted) LOCKSTEP_TRY(state.record_final_hashes(state.replay_end().index));
+  const bool halted = replica.halted_before().has_value();
+  if (halted) LOCKSTEP_TRY(replica.record_final_hashes(replica.replay_end().index));
   HardState next = hard_state.value();
   if (halted == (next.last_build.halted != 0)) return {};
   next.last_build.halted = halted ? 1 : 0;
@@ -672,28 +672,28 @@ class Startup {
     HardStateFile& hard_state = journal_->hard_state;
     const Genesis& genesis = preflight_->genesis;
 
-    StateMachine::ReplayPlan plan = LOCKSTEP_TRY(plan_replay());
+    LocalReplica::ReplayPlan plan = LOCKSTEP_TRY(plan_replay());
     plan.resumed_batch = facts.member.resumed_batch;
     if (step == StartStep::stay_fenced) plan.fence = facts.member.fence;
     plan.halts = step == StartStep::halt;
     plan.awaits_verdict = step == StartStep::await_verdict;
 
     if (!releases_->is_superseded()) LOCKSTEP_TRY(admit_build(env_, genesis, plan, hard_state));
-    auto state = LOCKSTEP_TRY(StateMachine::open(env_, hard_state.value(), genesis, std::move(plan)));
+    auto replica = LOCKSTEP_TRY(LocalReplica::open(env_, hard_state.value(), genesis, std::move(plan)));
 
-    if (step == StartStep::retry_replay && !state->fence()) LOCKSTEP_TRY(cluster::end_fence(env_.disk(), data_));
+    if (step == StartStep::retry_replay && !replica->fence()) LOCKSTEP_TRY(cluster::end_fence(env_.disk(), data_));
     // The next replay may not reach this state again. The snapshot's checkpoint also lets the peers confirm the state.
     const bool has_resumed = facts.member.resumed_batch > facts.snapshot_batch;
-    if ((is_unfenced_ || has_resumed) && !state->is_log_only())
-      state->execution().snapshots()->require_snapshot(state->replay_end().index + 1);
+    if ((is_unfenced_ || has_resumed) && !replica->is_log_only())
+      replica->execution().snapshots()->require_snapshot(replica->replay_end().index + 1);
 
-    LOCKSTEP_TRY(require_current_release(*state));
-    return finish(std::move(state));
+    LOCKSTEP_TRY(require_current_release(*replica));
+    return finish(std::move(replica));
   }
 
   /// Also reads the Raft log, which tells how far to replay.
-  Result<StateMachine::ReplayPlan> plan_replay() {
-    StateMachine::ReplayPlan plan{.start = std::move(*preflight_->replay_start),
+  Result<LocalReplica::ReplayPlan> plan_replay() {
+    LocalReplica::ReplayPlan plan{.start = std::move(*preflight_->replay_start),
                                   .journal_end = journal_->position,
                                   .fence = {},
                                   .progress = progress_,
@@ -711,13 +711,13 @@ class Startup {
   }
 
   /// Fails if the log has a committed upgrade, after which another release must run.
-  Result<void> require_current_release(StateMachine& state) {
+  Result<void> require_current_release(LocalReplica& replica) {
     const Genesis& genesis = preflight_->genesis;
     const std::optional<Activation> upgrade =
-        state.has_state() ? state.activation() : LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis));
+        replica.has_state() ? replica.activation() : LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis));
     if (upgrade) return std::unexpected(releases_->leave(*upgrade, journal_->hard_state));
 
-    LOCKSTEP_TRY(record_halt(state, journal_->hard_state));
+    LOCKSTEP_TRY(record_halt(replica, journal_->hard_state));
     if (!releases_->is_superseded() || !env_.is_member()) return {};
     return fail(ErrorCode::incompatible,
                 fmt::format("{0}: the cluster has upgraded from release {1}, but this member is halted and cannot "
@@ -725,9 +725,9 @@ class Startup {
                             data_, genesis.release));
   }
 
-  RecoveredNode finish(std::unique_ptr<StateMachine> state) {
+  RecoveredNode finish(std::unique_ptr<LocalReplica> replica) {
     const bool is_fenced = preflight_->use == StateUse::stay_fenced;
-    return {std::move(*journal_), preflight_->genesis, is_fenced, std::move(member_), std::move(state)};
+    return {std::move(*journal_), preflight_->genesis, is_fenced, std::move(member_), std::move(replica)};
   }
 
   NodeEnvironment& env_;

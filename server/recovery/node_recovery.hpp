@@ -29,7 +29,7 @@
 #include "server/startup/cluster_services.hpp"
 #include "server/startup/node_environment.hpp"
 #include "server/startup/release_switch.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 
@@ -65,7 +65,7 @@ struct RecoveredNode {
   Genesis genesis;
   bool was_fenced;  ///< True if an earlier run had already recorded a state mismatch.
   std::unique_ptr<cluster::ClusterServices> member;
-  std::unique_ptr<StateMachine> state;  ///< The replayed state; null if the journal needs repair.
+  std::unique_ptr<LocalReplica> replica;  ///< Null if the journal needs repair.
 };
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.

@@ -36,9 +36,9 @@ std::string StateRescue::handle_request(const std::map<std::string, std::string>
   if (parameters.size() != 1 || to == parameters.end() || to->second.empty() || to->second.contains('\0'))
     return reject("save takes to=DIRECTORY");
   if (!replicator_.has_withdrawn()) return reject("the node still has its data directory; remove --to");
-  if (!state_.has_state())
+  if (!replica_.has_state())
     return reject(
-        fmt::format("the member {}, so it has no state in memory", state_.fence() ? "is fenced" : "has crashed"));
+        fmt::format("the member {}, so it has no state in memory", replica_.fence() ? "is fenced" : "has crashed"));
 
   const std::lock_guard lock(mutex_);
   if (!task_.valid()) {
@@ -47,7 +47,7 @@ std::string StateRescue::handle_request(const std::map<std::string, std::string>
   }
   if (task_.wait_for(std::chrono::milliseconds(100)) != std::future_status::ready) return json_text(page);
 
-  const Result<StateMachine::SavedFile> saved = task_.get();
+  const Result<LocalReplica::SavedFile> saved = task_.get();
   if (target_ != to->second) return json_text(page);
   if (!saved) return reject(saved.error().message);
 
@@ -63,8 +63,8 @@ void StateRescue::finish() {
 }
 
 /// The replicator commits nothing more, so the executors are idle once they have finished and stopped their queries.
-Result<StateMachine::SavedFile> StateRescue::save(const std::string& to) {
-  Execution& execution = state_.execution();
+Result<LocalReplica::SavedFile> StateRescue::save(const std::string& to) {
+  Execution& execution = replica_.execution();
   const auto is_idle = [&] {
     return execution.pool().executed_by_all() == execution.pool().committed().read() &&
            execution.have_queries_stopped();
@@ -77,9 +77,9 @@ Result<StateMachine::SavedFile> StateRescue::save(const std::string& to) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
 
-  Result<StateMachine::SavedFile> saved =
+  Result<LocalReplica::SavedFile> saved =
       fail(ErrorCode::incomplete, "the executors are still busy; run the command again");
-  if (is_idle()) saved = state_.save_to(to);
+  if (is_idle()) saved = replica_.save_to(to);
   execution.hold_queries(false);
   wake_executors_();
 

@@ -12,7 +12,7 @@
 #include <utility>
 
 #include "cluster/replicator.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 
@@ -23,8 +23,8 @@ namespace lockstep {
 class StateRescue {
  public:
   /// `wake_executors` must be thread-safe. All references must outlive this object.
-  StateRescue(StateMachine& state, const cluster::Replicator& replicator, std::function<void()> wake_executors)
-      : state_(state), replicator_(replicator), wake_executors_(std::move(wake_executors)) {}
+  StateRescue(LocalReplica& replica, const cluster::Replicator& replicator, std::function<void()> wake_executors)
+      : replica_(replica), replicator_(replicator), wake_executors_(std::move(wake_executors)) {}
 
   /// Returns JSON whose `outcome` is "running", "done" or "rejected".
   [[nodiscard]] std::string handle_request(const std::map<std::string, std::string>& parameters);
@@ -32,15 +32,15 @@ class StateRescue {
   void finish();
 
  private:
-  [[nodiscard]] Result<StateMachine::SavedFile> save(const std::string& to);
+  [[nodiscard]] Result<LocalReplica::SavedFile> save(const std::string& to);
 
-  StateMachine& state_;
+  LocalReplica& replica_;
   const cluster::Replicator& replicator_;
   std::function<void()> wake_executors_;
 
   std::mutex mutex_;  // Guards the fields below.
   std::string target_;
-  std::future<Result<StateMachine::SavedFile>> task_;
+  std::future<Result<LocalReplica::SavedFile>> task_;
 };
 
 }  // namespace lockstep

@@ -17,27 +17,27 @@ std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
   return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections));
 }
 
-std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
+std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, LocalReplica& replica, BatchPool& pool,
                                           const JournalPosition& after, SnapshotControl* snapshots) {
   // `upgrade --data` has only the new code, so it cannot save the objects itself.
-  const std::vector<std::uint32_t>& untracked_types = state.memory_faults().untracked_types;
+  const std::vector<std::uint32_t>& untracked_types = replica.memory_faults().untracked_types;
   const bool saves_at_stop = (env.application.has_hosted_objects() || !untracked_types.empty()) &&
-                             env.config.snapshot_on_shutdown && !env.is_member() && !state.is_log_only();
+                             env.config.snapshot_on_shutdown && !env.is_member() && !replica.is_log_only();
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_buffers = env.is_member() ? env.config.batch_buffers / 4 : 0,
                                    .schema_id = env.application.schema_id(),
-                                   .session_expiry_ns = std::int64_t{state.genesis().session_expiry_ms} * 1'000'000,
-                                   .session_limit = session_limit(env.config, state.genesis()),
+                                   .session_expiry_ns = std::int64_t{replica.genesis().session_expiry_ms} * 1'000'000,
+                                   .session_limit = session_limit(env.config, replica.genesis()),
                                    .snapshots = snapshots,
-                                   .checkpoint_interval = state.genesis().checkpoint_interval,
-                                   .hash_secret = state.genesis().hash_secret,
+                                   .checkpoint_interval = replica.genesis().checkpoint_interval,
+                                   .hash_secret = replica.genesis().hash_secret,
                                    .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
-                                   .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
-                                   .max_key_wait_ns = max_key_wait_ns(state.genesis()),
+                                   .starts_at_checkpoint = replica.checkpoints().find(after.index).has_value(),
+                                   .max_key_wait_ns = max_key_wait_ns(replica.genesis()),
                                    .saves_at_stop = saves_at_stop,
                                    .rehashed_types = untracked_types};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
-  Execution& execution = state.execution();
+  Execution& execution = replica.execution();
   for (const auto& [number, session] : execution.sessions())
     sequencer->add_session(number, session.last_activity_ns, session.expiry_ms,
                            {session.secret, session.route, session.principal});
@@ -79,11 +79,11 @@ Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_i
 
 }  // namespace
 
-Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Recovered journal) {
-  const bool is_log_only = state.is_log_only();
+Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, Recovered journal) {
+  const bool is_log_only = replica.is_log_only();
   const NodeConfig& config = env.config;
-  JournalPosition committed = state.replay_end();
-  pool_ = &state.execution().pool();
+  JournalPosition committed = replica.replay_end();
+  pool_ = &replica.execution().pool();
   const auto has_held_stream = [](const ActorType& type) {
     return std::ranges::any_of(type.streams, &StreamType::is_held);
   };
@@ -99,8 +99,8 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                                        .executors = 1,
                                                        .last_index = committed.index});
   }
-  SnapshotControl* const snapshots = is_log_only ? nullptr : state.execution().snapshots();
-  sequencer_ = make_sequencer(env, state, *pool_, committed, snapshots);
+  SnapshotControl* const snapshots = is_log_only ? nullptr : replica.execution().snapshots();
+  sequencer_ = make_sequencer(env, replica, *pool_, committed, snapshots);
   const cluster::MembershipHistory history(member_->stored().state);
   const consensus::Membership& members =
       history.newest() != nullptr ? history.newest()->membership : member_->initial_members();
@@ -109,7 +109,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
   directory_.emplace(env.reactor().blocking_disk(), config.data, writer_->maintenance().marks());
-  state.crash_file().watch_files([this] { return directory_->check(); });
+  replica.crash_file().watch_files([this] { return directory_->check(); });
   writer_->use_batch_memory(pool_->memory());
   const int error = is_log_only ? ENOTSUP : env.reactor().disk().register_buffer(pool_->memory());
   has_registered_buffers_ = error == 0;
@@ -120,7 +120,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const bool is_bootstrapping = member_->is_bootstrapping();
   if (is_bootstrapping) {
     // The initial members of a cluster each create batch 1, so it cannot have the time of one of them.
-    sequencer_->append_genesis(encode(state.genesis()), env.is_member() ? 0 : clock_.real_ns());
+    sequencer_->append_genesis(encode(replica.genesis()), env.is_member() ? 0 : clock_.real_ns());
     const bool sealed = sequencer_->seal_control(RecordKind::membership, cluster::encode(member_->initial_members()));
     if (!sealed)
       return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
@@ -129,28 +129,28 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   if (has_uncommitted) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->no_ops()));
 
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
-                                          .messages = [&state] { return state.activity().messages; },
-                                          .local_work = [&state] { return state.activity().local_work; },
+                                          .messages = [&replica] { return replica.activity().messages; },
+                                          .local_work = [&replica] { return replica.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4,
-                                          .is_memory_full = [&state] { return state.memory().is_full(); },
-                                          .user_reply_kib = [&state] { return state.user_reply_kib(); },
-                                          .had_memory_fault = state.memory_faults().host_faults != 0};
+                                          .is_memory_full = [&replica] { return replica.memory().is_full(); },
+                                          .user_reply_kib = [&replica] { return replica.user_reply_kib(); },
+                                          .had_memory_fault = replica.memory_faults().host_faults != 0};
   const cluster::DivergenceMonitor::Options divergence{
-      .fence = state.fence(),
-      .last_served = state.last_served(),
-      .last_recorded = state.last_recorded(),
-      .find_own = [&state](std::uint64_t batch) { return state.checkpoints().find(batch); },
+      .fence = replica.fence(),
+      .last_served = replica.last_served(),
+      .last_recorded = replica.last_recorded(),
+      .find_own = [&replica](std::uint64_t batch) { return replica.checkpoints().find(batch); },
       .election_ms = config.election_ms,
-      .find_local = [&state]() -> std::optional<cluster::LocalDivergence> {
-        const RebuildDifference* const found = state.execution().rebuild_difference();
+      .find_local = [&replica]() -> std::optional<cluster::LocalDivergence> {
+        const RebuildDifference* const found = replica.execution().rebuild_difference();
         if (found == nullptr) return std::nullopt;
-        return cluster::LocalDivergence{state.fence_for(*found), found->text};
+        return cluster::LocalDivergence{replica.fence_for(*found), found->text};
       }};
   const cluster::CorruptionResponse::Options corruption{
-      .alarm = &state.execution().corruption(),
-      .has_earlier_fault = state.memory_faults().host_faults != 0,
+      .alarm = &replica.execution().corruption(),
+      .has_earlier_fault = replica.memory_faults().host_faults != 0,
       .election_ms = config.election_ms,
-      .has_room_for_copy = [&state] { return state.has_room_for_copy(); }};
+      .has_room_for_copy = [&replica] { return replica.has_room_for_copy(); }};
   const auto are_files_gone = [this, snapshots] {
     if (!directory_->are_files_gone()) return false;
     if (snapshots != nullptr) snapshots->is_forbidden.store(true, std::memory_order_relaxed);
@@ -164,19 +164,19 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                       .sequencer = *sequencer_,
                                       .clock = clock(),
                                       .snapshots = snapshots,
-                                      .hello = peer_hello(env.application, state.genesis()),
+                                      .hello = peer_hello(env.application, replica.genesis()),
                                       .committed = committed,
                                       .is_log_only = is_log_only,
-                                      .options = {.verdicts = state.verdict_options(),
-                                                  .bans = &state.execution().bans(),
-                                                  .executed_batch = state.executed_batch(),
+                                      .options = {.verdicts = replica.verdict_options(),
+                                                  .bans = &replica.execution().bans(),
+                                                  .executed_batch = replica.executed_batch(),
                                                   .progress = progress,
                                                   .divergence = divergence,
                                                   .corruption = corruption,
                                                   .are_files_gone = are_files_gone}}));
-  if (env.is_member()) state.checkpoints().watch(replicator().served());
+  if (env.is_member()) replica.checkpoints().watch(replicator().served());
   if (!is_log_only)
-    state.checkpoints().set_listener(
+    replica.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint, bool is_served) { replicator().take_checkpoint(checkpoint, is_served); });
   return {};
 }
@@ -186,10 +186,10 @@ CommitLog::CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::Cluste
       split_(env.reactor().network()),
       member_(std::move(member)) {}
 
-Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, StateMachine& state, Recovered journal,
+Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, LocalReplica& replica, Recovered journal,
                                                    std::unique_ptr<cluster::ClusterServices> member) {
   std::unique_ptr<CommitLog> log(new CommitLog(env, std::move(member)));
-  LOCKSTEP_TRY(log->join(env, state, std::move(journal)));
+  LOCKSTEP_TRY(log->join(env, replica, std::move(journal)));
   return log;
 }
 

@@ -16,14 +16,14 @@
 #include "journal/write/recovery.hpp"
 #include "server/startup/cluster_services.hpp"
 #include "server/startup/node_environment.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 
 class CommitLog {
  public:
   /// Opens the journal for appending. A member also starts listening for peers. `env` and `state` must outlive the log.
-  [[nodiscard]] static Result<std::unique_ptr<CommitLog>> open(const NodeEnvironment& env, StateMachine& state,
+  [[nodiscard]] static Result<std::unique_ptr<CommitLog>> open(const NodeEnvironment& env, LocalReplica& replica,
                                                                Recovered journal,
                                                                std::unique_ptr<cluster::ClusterServices> member);
 
@@ -49,7 +49,7 @@ class CommitLog {
 
  private:
   CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> member);
-  Result<void> join(const NodeEnvironment& env, StateMachine& state, Recovered journal);
+  Result<void> join(const NodeEnvironment& env, LocalReplica& replica, Recovered journal);
 
   ClusterClock clock_;
   io::NetworkSplit split_;

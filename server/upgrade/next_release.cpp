@@ -11,7 +11,7 @@
 #include "lockstep/detail/hosted_type.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/debugger/migration_difference.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/handlers/handler_environment.hpp"
 #include "runtime/executor/snapshots/snapshot_load.hpp"
 #include "runtime/upgrade/state_copy.hpp"

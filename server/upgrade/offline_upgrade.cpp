@@ -19,7 +19,7 @@
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/startup/release_switch.hpp"
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 namespace {

@@ -70,7 +70,7 @@ class MemberMigration {
  public:
   /// Starts the rehearsal (a trial migration). `order` is the first instruction that this node received from the leader
   /// for this upgrade attempt.
-  MemberMigration(const NodeEnvironment& env, StateMachine& state, const UpgradeMessageHeader& order);
+  MemberMigration(const NodeEnvironment& env, LocalReplica& replica, const UpgradeMessageHeader& order);
   ~MemberMigration();
 
   void on_order(const UpgradeMessageHeader& order);
@@ -100,7 +100,7 @@ class MemberMigration {
   void finish(UpgradeMessage result);
 
   const NodeEnvironment& env_;
-  StateMachine& state_;
+  LocalReplica& replica_;
   UpgradeMessageHeader order_;
   std::uint64_t snapshot_request_ = 0;
   bool holds_queries_ = false;
@@ -114,21 +114,21 @@ class MemberMigration {
   std::future<Result<UpgradeMessage>> task_;  // Destroyed first, because the task uses the fields above.
 };
 
-MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state, const UpgradeMessageHeader& order)
-    : env_(env), state_(state), order_(order) {
-  if (state.fence() && env.config.next_release) {
+MemberMigration::MemberMigration(const NodeEnvironment& env, LocalReplica& replica, const UpgradeMessageHeader& order)
+    : env_(env), replica_(replica), order_(order) {
+  if (replica.fence() && env.config.next_release) {
     const Result<void> installed = env.config.next_release()->require_installed(order.release);
     finish(installed ? UpgradeMessage{{.step = UpgradeStep::fenced}} : upgrade_failure(installed.error().message));
   } else if (order.step != UpgradeStep::rehearse) {
     finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
-  } else if (state.halted_before() || state.awaits_verdict()) {
+  } else if (replica.halted_before() || replica.awaits_verdict()) {
     finish(upgrade_failure("the node is halted, because a handler crashes; repair or remove it first"));
   } else if (!env.config.next_release) {
     finish(upgrade_failure("the node has no releases directory; set [node] releases and restart it"));
   } else {
     log(LogLevel::info, "upgrade", "starting a trial migration to release {}", order.release);
     next_ = env.config.next_release();
-    snapshot_request_ = state.snapshots()->request_snapshot(/*saves_objects=*/true);
+    snapshot_request_ = replica.snapshots()->request_snapshot(/*saves_objects=*/true);
   }
 }
 
@@ -147,7 +147,7 @@ void MemberMigration::on_order(const UpgradeMessageHeader& order) {
     return finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
   report_.reset();
   if (order.step == UpgradeStep::catch_up)
-    snapshot_request_ = state_.snapshots()->request_snapshot(/*saves_objects=*/true);
+    snapshot_request_ = replica_.snapshots()->request_snapshot(/*saves_objects=*/true);
 }
 
 bool MemberMigration::poll() {
@@ -165,7 +165,7 @@ bool MemberMigration::poll() {
 }
 
 bool MemberMigration::start_trial() {
-  const SnapshotAgent::Reply snapshot = state_.snapshots()->reply();
+  const SnapshotAgent::Reply snapshot = replica_.snapshots()->reply();
   if (snapshot.done < snapshot_request_) return false;
   if (!snapshot.failure.empty()) {
     finish(upgrade_failure("cannot take a snapshot: " + snapshot.failure));
@@ -198,7 +198,7 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
   LOCKSTEP_TRY(copy_->keep_result());
   // The pause begins with another save of all hosted objects.
   if (!env_.config.is_simulated)
-    result.header.pause_ms += longest_of_executors(state_.execution(), &ActorMetrics::save_all_ms);
+    result.header.pause_ms += longest_of_executors(replica_.execution(), &ActorMetrics::save_all_ms);
   result.record.reason = plan_;
   result.record.new_root = {};  // The members have snapshots of different batches, so their hashes would differ.
   return result;
@@ -207,7 +207,7 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
 Result<void> MemberMigration::create_copy() {
   copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create()), &is_cancelled_);
   copy_->snapshot().set_memory_check([this](std::uint64_t bytes) -> Result<void> {
-    return state_.memory().budget().require(bytes, "the next part of the copy of the state");
+    return replica_.memory().budget().require(bytes, "the next part of the copy of the state");
   });
   return {};
 }
@@ -215,10 +215,10 @@ Result<void> MemberMigration::create_copy() {
 /// Runs `task` in the next release, on the copy if there is one.
 Result<UpgradeMessage> MemberMigration::run_task(MigrationTask task) {
   task.state = copy_ ? &copy_->snapshot() : nullptr;
-  task.reserved_bytes = state_.memory().budget().reserved_bytes;
+  task.reserved_bytes = replica_.memory().budget().reserved_bytes;
   UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
   if (result.header.step == UpgradeStep::failed) return fail(ErrorCode::incompatible, result.record.reason);
-  if (result.record.from != state_.genesis())
+  if (result.record.from != replica_.genesis())
     return fail(ErrorCode::incompatible,
                 "the executable cannot read all settings of the data; build it with the running version of lockstep");
   if (copy_ && !task.is_comparison)
@@ -237,8 +237,8 @@ Result<std::string> MemberMigration::find_difference(MigrationTask task) {
 }
 
 bool MemberMigration::start_migration() {
-  Execution& execution = state_.execution();
-  const auto frozen = state_.checkpoints().find(order_.frozen_batch);
+  Execution& execution = replica_.execution();
+  const auto frozen = replica_.checkpoints().find(order_.frozen_batch);
   const bool is_frozen = frozen && execution.pool().committed().read() == frozen->batch &&
                          execution.pool().executed_by_all() == frozen->batch;
   if (holds_queries_ != is_frozen) {
@@ -248,12 +248,12 @@ bool MemberMigration::start_migration() {
   if (!is_frozen || !execution.have_queries_stopped()) return false;
 
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
-  SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
+  SnapshotHeader header = snapshot_header_of(*frozen, replica_.identity().cluster_id, encode(replica_.genesis()));
   header.last_break = execution.snapshots()->last_break();
   const MigrationTask task{.release = order_.release};
   is_copying_.store(true, std::memory_order_relaxed);
   task_ = next_->start([this, header, task]() -> Result<UpgradeMessage> {
-    const Result<void> copied = copy_->update(state_.execution(), header, env_.application.schema());
+    const Result<void> copied = copy_->update(replica_.execution(), header, env_.application.schema());
     is_copying_.store(false, std::memory_order_release);
     LOCKSTEP_TRY(copied);
     return run_task(task);
@@ -264,7 +264,7 @@ bool MemberMigration::start_migration() {
 /// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.
 void MemberMigration::hold_queries(bool hold) {
   holds_queries_ = hold;
-  state_.execution().hold_queries(hold);
+  replica_.execution().hold_queries(hold);
 }
 
 void MemberMigration::finish(UpgradeMessage result) {
@@ -281,10 +281,10 @@ std::optional<MemorySnapshot> MemberMigration::take_state(const UpgradeRecord& a
   return std::move(copy_->snapshot());
 }
 
-UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log,
+UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, LocalReplica& replica, CommitLog& commit_log,
                            std::int64_t frozen_at_ns)
     : env_(env),
-      state_(state),
+      replica_(replica),
       sequencer_(commit_log.sequencer()),
       group_(commit_log.replicator().upgrades()),
       paused_since_ns_(frozen_at_ns) {}
@@ -296,7 +296,7 @@ void UpgradeAgent::stop() {
 }
 
 Result<std::uint32_t> UpgradeAgent::request(UpgradeRequest wanted) {
-  const Genesis& running = state_.genesis();
+  const Genesis& running = replica_.genesis();
   if (LOCKSTEP_TRY(is_running_executable(env_.config.releases, running, wanted.release))) return running.release;
   const std::uint32_t next = std::max(wanted.release, running.release + 1);
   const std::lock_guard guard(mutex_);
@@ -305,7 +305,7 @@ Result<std::uint32_t> UpgradeAgent::request(UpgradeRequest wanted) {
     return fail(ErrorCode::busy, "another upgrade is in progress; wait until it ends");
   status_.progress = {.attempt = wanted.attempt, .phase = UpgradePhase::rehearsing};
   status_.save_ms.clear();
-  batch_before_trial_ = state_.execution().pool().executed_by_all();
+  batch_before_trial_ = replica_.execution().pool().executed_by_all();
   requested_ = std::move(wanted);
   is_cancelled_ = false;
   env_.reactor().wake();
@@ -321,7 +321,7 @@ UpgradeStatus UpgradeAgent::status() const {
   const std::lock_guard guard(mutex_);
   UpgradeStatus status = status_;
   if (env_.application.has_hosted_objects())
-    status.expected_save_ms = longest_of_executors(state_.execution(), &ActorMetrics::longest_save_ms);
+    status.expected_save_ms = longest_of_executors(replica_.execution(), &ActorMetrics::longest_save_ms);
   return status;
 }
 
@@ -373,7 +373,7 @@ void UpgradeAgent::on_order(std::uint64_t sender, const UpgradeMessageHeader& or
     discard_at_ns_ = 0;
     return;
   }
-  if (migration_ == nullptr) migration_ = std::make_unique<MemberMigration>(env_, state_, order);
+  if (migration_ == nullptr) migration_ = std::make_unique<MemberMigration>(env_, replica_, order);
   migration_->on_order(order);
   was_ordered_.store(true, std::memory_order_relaxed);
   ordered_by_ = sender;
@@ -417,7 +417,7 @@ bool UpgradeAgent::watch_activation() {
 
 /// The caller must hold mutex_.
 void UpgradeAgent::measure_saves() {
-  Execution& execution = state_.execution();
+  Execution& execution = replica_.execution();
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const ActorMetrics& metrics = execution.host(i).metrics();
     const std::uint64_t batch = metrics.save_all_batch.value();
@@ -430,10 +430,10 @@ void UpgradeAgent::measure_saves() {
 /// batch: the no-op entry that a leader appends after its election.
 void UpgradeAgent::measure_pause() {
   if (paused_since_ns_ == 0) return;
-  if (state_.execution().pool().executed_by_all() == state_.replay_end().index) return;
+  if (replica_.execution().pool().executed_by_all() == replica_.replay_end().index) return;
   const std::lock_guard guard(mutex_);
   status_.pause_ms = static_cast<std::uint64_t>((now_ns_ - std::exchange(paused_since_ns_, 0)) / 1'000'000);
-  log(LogLevel::info, "upgrade", "release {} is serving; writes were paused for {} ms", state_.genesis().release,
+  log(LogLevel::info, "upgrade", "release {} is serving; writes were paused for {} ms", replica_.genesis().release,
       *status_.pause_ms);
 }
 

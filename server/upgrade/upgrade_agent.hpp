@@ -49,7 +49,7 @@ class UpgradeAgent final : public Agent {
  public:
   /// `frozen_at_ns` is the monotonic time at which this node paused writes, if it led the upgrade that started this
   /// process, and otherwise 0. All references must outlive the agent.
-  UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
+  UpgradeAgent(const NodeEnvironment& env, LocalReplica& replica, CommitLog& commit_log, std::int64_t frozen_at_ns);
   ~UpgradeAgent() override;
 
   /// Starts an upgrade attempt. Fails with `busy` if another attempt is in progress. Does not start one if the request
@@ -72,7 +72,7 @@ class UpgradeAgent final : public Agent {
   /// agent's thread has stopped.
   void stop();
   /// Returns the state that an upgrade copies. The simulator migrates all of it, to check the result.
-  [[nodiscard]] Execution& execution() { return state_.execution(); }
+  [[nodiscard]] Execution& execution() { return replica_.execution(); }
 
   [[nodiscard]] std::string_view name() const override { return "upgrade"; }
   int do_work(const Now& now) override;
@@ -91,7 +91,7 @@ class UpgradeAgent final : public Agent {
   void measure_pause();
 
   const NodeEnvironment& env_;
-  StateMachine& state_;
+  LocalReplica& replica_;
   Sequencer& sequencer_;
   UpgradeGroup& group_;
   std::int64_t now_ns_ = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 
 #include <fmt/format.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/startup/state_machine.hpp"
+#include "server/startup/local_replica.hpp"
 
 #include <fmt/format.h>
 
@@ -63,32 +63,32 @@ std::uint64_t crash_conditions(const NodeConfig& config) {
   return xxh3_64(std::as_bytes(std::span(conditions)));
 }
 
-Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& env, const HardState& identity,
+Result<std::unique_ptr<LocalReplica>> LocalReplica::open(const NodeEnvironment& env, const HardState& identity,
                                                          const Genesis& genesis, ReplayPlan plan) {
-  std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
-  state->fence_ = plan.fence;
-  state->awaits_verdict_ = plan.awaits_verdict;
-  state->resumed_batch_ = plan.resumed_batch;
+  std::unique_ptr<LocalReplica> replica(new LocalReplica(env, identity, genesis));
+  replica->fence_ = plan.fence;
+  replica->awaits_verdict_ = plan.awaits_verdict;
+  replica->resumed_batch_ = plan.resumed_batch;
 
   const std::int64_t began_ns = env.clock.steady_ns();
-  while (LOCKSTEP_TRY(state->restore(plan)) == Restored::must_repeat) state->release_state();
-  state->execution_->corruption().tolerate(state->memory_faults_.untracked_types);
+  while (LOCKSTEP_TRY(replica->restore(plan)) == Restored::must_repeat) replica->release_state();
+  replica->execution_->corruption().tolerate(replica->memory_faults_.untracked_types);
 
   // A ban must not run out before the node serves.
   const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
-  Bans& bans = state->execution_->bans();
-  for (const Skip& skip : recent_skips_of(state->skips_.all, own_build_digest(), env.clock.real_ns())) {
-    const bool is_new = state->is_new(skip);
+  Bans& bans = replica->execution_->bans();
+  for (const Skip& skip : recent_skips_of(replica->skips_.all, own_build_digest(), env.clock.real_ns())) {
+    const bool is_new = replica->is_new(skip);
     bans.ban_after(skip, is_new ? env.clock.real_ns() : skip.time_ns + replay_ns);
   }
-  for (const InvocationId& cause : state->skips_.unbanned) bans.unban(cause);
+  for (const InvocationId& cause : replica->skips_.unbanned) bans.unban(cause);
 
   // A replay that ends at an upgrade serves nothing. The next release needs the stored evidence to skip a crash.
-  if (!state->activation()) LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
-  return state;
+  if (!replica->activation()) LOCKSTEP_TRY(replica->crash_file_->begin_serving(!replica->is_log_only()));
+  return replica;
 }
 
-Result<StateMachine::Restored> StateMachine::restore(ReplayPlan& plan) {
+Result<LocalReplica::Restored> LocalReplica::restore(ReplayPlan& plan) {
   start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   const Execution::Options options = LOCKSTEP_TRY(execution_options(plan));
@@ -113,7 +113,7 @@ Result<StateMachine::Restored> StateMachine::restore(ReplayPlan& plan) {
   return Restored::done;
 }
 
-Result<void> StateMachine::load_state(ReplayPlan& plan, Execution::Options options) {
+Result<void> LocalReplica::load_state(ReplayPlan& plan, Execution::Options options) {
   options.shard_loads = crash_markers_->shard_loads();
   options.expected_loads = resume_shard_loads(options.shard_loads, plan.start);
   execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, options));
@@ -134,11 +134,11 @@ Result<void> StateMachine::load_state(ReplayPlan& plan, Execution::Options optio
 }
 
 /// Returns true if no earlier process has served with the skip.
-bool StateMachine::is_new(const Skip& skip) const {
+bool LocalReplica::is_new(const Skip& skip) const {
   return skip.end_batch() >= hashed_before_start_ && skip.end_batch() >= start_index_;
 }
 
-void StateMachine::log_skips() const {
+void LocalReplica::log_skips() const {
   for (const Skip& skip : recent_skips())
     log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
   for (const Skip& skip : skips_.all)
@@ -149,7 +149,7 @@ void StateMachine::log_skips() const {
 }
 
 /// A replay that has ended at an upgrade or before a crash does not go on to serve.
-Result<void> StateMachine::prepare_to_serve(const ReplayPlan& plan, std::int64_t replay_ns) {
+Result<void> LocalReplica::prepare_to_serve(const ReplayPlan& plan, std::int64_t replay_ns) {
   // Until a snapshot follows a break, only these hashes keep the next replay from changing the results again.
   if (identity_.confirmed_break.last_batch > plan.start.position.index) LOCKSTEP_TRY(hash_log_->sync());
   if (replayed_.activation) return save_state(replayed_.final_state);
@@ -166,7 +166,7 @@ Result<void> StateMachine::prepare_to_serve(const ReplayPlan& plan, std::int64_t
 }
 
 /// Decides who has corrupted the state of the previous node in this process. The replay has ended at the same batch.
-void StateMachine::judge_corruption() {
+void LocalReplica::judge_corruption() {
   const std::optional<std::uint32_t> type = std::exchange(memory_faults_.suspect_type, std::nullopt);
   if (!type) return;
 
@@ -193,14 +193,14 @@ void StateMachine::judge_corruption() {
       fence_ ? "the corrupt memory has changed the results of this node" : "rebuilt the corrupt state from the disk");
 }
 
-MemoryFaults StateMachine::next_memory_faults() {
+MemoryFaults LocalReplica::next_memory_faults() {
   MemoryFaults next = memory_faults_;
   if (execution_->corruption().is_raised()) next.suspect_type = execution_->corruption().actor_type();
   next.kept_copy = kept_copy_;
   return next;
 }
 
-Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
+Result<void> LocalReplica::open_crash_markers(const ReplayPlan& plan) {
   crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(env_.disk(), config_.data, genesis_.shards)));
   crash_markers_->truncate(plan.journal_end.index);
   for (const InvocationInfo& each : crash_markers_->interrupted())
@@ -215,7 +215,7 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
 }
 
 /// Reads the skips and the crash record. Sets crash_ if the node waits or halts for a crash of its own.
-Result<void> StateMachine::read_crash_record(const ReplayPlan& plan) {
+Result<void> LocalReplica::read_crash_record(const ReplayPlan& plan) {
   skips_ = LOCKSTEP_TRY(read_skips(env_.disk(), config_.data, /*force_scan=*/false, plan.scanned_from_index));
 
   crash_file_ = LOCKSTEP_TRY(CrashFile::open(env_.reactor().blocking_disk(), config_.data,
@@ -248,7 +248,7 @@ Result<void> StateMachine::read_crash_record(const ReplayPlan& plan) {
 }
 
 /// A standalone node has the only say, so it skips a handler that has crashed twice at once, if it may.
-Result<void> StateMachine::skip_crash_alone(ReplayPlan& plan) {
+Result<void> LocalReplica::skip_crash_alone(ReplayPlan& plan) {
   Disk& disk = env_.reactor().blocking_disk();
   const auto hashes = read_hash_log(disk, config_.data);
   crash_file_->note_seen(!hashes ? plan.journal_end.index : hashes->entries.empty() ? 0 : hashes->entries.back().index);
@@ -259,17 +259,17 @@ Result<void> StateMachine::skip_crash_alone(ReplayPlan& plan) {
   return read_crash_record(plan);
 }
 
-bool StateMachine::may_have_released_crash() const {
+bool LocalReplica::may_have_released_crash() const {
   return halted_before_->invocation.id.batch < crash_file_->first_unseen(0);
 }
 
-Skip StateMachine::expected_skip() const {
+Skip LocalReplica::expected_skip() const {
   Skip skip = skip_choice_.skip;
   if (may_have_released_crash()) skip.narrow();
   return skip;
 }
 
-void StateMachine::log_halt() const {
+void LocalReplica::log_halt() const {
   const InvocationInfo& invocation = halted_before_->invocation;
   const std::string_view obstacle = skip_choice_.obstacle;
   const std::string outlook =
@@ -294,7 +294,7 @@ void StateMachine::log_halt() const {
   log(LogLevel::warning, "node", "a skip {}; {}", effect_of(skip), remaining_risk_of(skip));
 }
 
-void StateMachine::log_wait() const {
+void LocalReplica::log_wait() const {
   const std::string cause =
       crash_ ? "the program crashed in " +
                    fmt::to_string(describe_invocation(env_.application, crash_->invocation, true, crash_->string_key)) +
@@ -304,13 +304,13 @@ void StateMachine::log_wait() const {
       config_.data, cause);
 }
 
-std::vector<Skip> StateMachine::recent_skips() const {
+std::vector<Skip> LocalReplica::recent_skips() const {
   std::vector<Skip> recent = recent_skips_of(skips_.all, own_build_digest(), env_.clock.real_ns());
   std::erase_if(recent, [](const Skip& skip) { return skip.is_by_operator(); });
   return recent;
 }
 
-cluster::Verdicts::Options StateMachine::verdict_options() const {
+cluster::Verdicts::Options LocalReplica::verdict_options() const {
   return {.file = crash_file_.get(),
           .skips = skips_,
           .unhandled = unhandled_verdicts_,
@@ -322,7 +322,7 @@ cluster::Verdicts::Options StateMachine::verdict_options() const {
           .election_ms = config_.election_ms};
 }
 
-ExecutorActivity StateMachine::activity() {
+ExecutorActivity LocalReplica::activity() {
   ExecutorActivity sum;
   for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors())) {
     const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
@@ -338,20 +338,20 @@ ExecutorActivity StateMachine::activity() {
   return sum;
 }
 
-std::optional<InvocationInfo> StateMachine::running_invocation() {
+std::optional<InvocationInfo> LocalReplica::running_invocation() {
   for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors()))
     if (const auto running = marker.running()) return running->invocation;
   return std::nullopt;
 }
 
-std::uint64_t StateMachine::state_bytes() {
+std::uint64_t LocalReplica::state_bytes() {
   std::uint64_t bytes = 0;
   for (std::uint32_t i = 0; i < execution_->executors(); ++i)
     bytes += execution_->host(i).metrics().state_bytes.value();
   return bytes;
 }
 
-MemoryBudget StateMachine::measure_memory() {
+MemoryBudget LocalReplica::measure_memory() {
   std::uint64_t table_bytes = state_bytes();  // The state outside the arenas, which a snapshot copies at once.
   std::uint64_t doubling_bytes = 0;
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) {
@@ -370,17 +370,17 @@ MemoryBudget StateMachine::measure_memory() {
   return {config_.read_memory(), table_bytes + doubling_bytes, user_bytes};
 }
 
-std::uint32_t StateMachine::user_reply_kib() const {
+std::uint32_t LocalReplica::user_reply_kib() const {
   const bool has_users = !config_.jwks.empty() || !config_.issuers.empty();
   const std::uint64_t bytes = memory_.user_reply_limit_bytes();
   return has_users && bytes < genesis().reply_bytes ? static_cast<std::uint32_t>(bytes >> 10U) : 0;
 }
 
-std::uint64_t StateMachine::executed_batch() const {
+std::uint64_t LocalReplica::executed_batch() const {
   return std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index});
 }
 
-Result<Execution::Options> StateMachine::execution_options(ReplayPlan& plan) {
+Result<Execution::Options> LocalReplica::execution_options(ReplayPlan& plan) {
   LOCKSTEP_TRY(open_crash_markers(plan));
   if (!env_.is_member()) LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data, plan.scanned_from_index));
   LOCKSTEP_TRY(read_crash_record(plan));
@@ -409,7 +409,7 @@ Result<Execution::Options> StateMachine::execution_options(ReplayPlan& plan) {
 }
 
 /// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
-Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
+Result<void> LocalReplica::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
   hash_log_ = std::make_unique<HashLog>(std::move(opened));
@@ -435,7 +435,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   return {};
 }
 
-void StateMachine::note_recorded(const HashLogContent& recorded) {
+void LocalReplica::note_recorded(const HashLogContent& recorded) {
   for (const HashEntry& entry : recorded.entries) {
     if ((entry.flags & hash_entry_served) != 0) last_served_ = checkpoint_of(entry);
     if (entry.kind == HashKind::checkpoint) last_recorded_ = checkpoint_of(entry);
@@ -443,7 +443,7 @@ void StateMachine::note_recorded(const HashLogContent& recorded) {
 }
 
 /// Makes the hashes at the start available to peers. They may not have confirmed those before a saved state yet.
-void StateMachine::remember_start(const ReplayPlan& plan, const HashLogContent& recorded) {
+void LocalReplica::remember_start(const ReplayPlan& plan, const HashLogContent& recorded) {
   if (!plan.is_saved) return checkpoints_->remember(checkpoint_of(plan.start.snapshot->header()));
   for (const HashEntry& entry : recorded.entries) {
     const bool is_unconfirmed = entry.index > identity_.snapshot_index && entry.index <= plan.start.position.index;
@@ -452,7 +452,7 @@ void StateMachine::remember_start(const ReplayPlan& plan, const HashLogContent& 
   }
 }
 
-cluster::Fence StateMachine::fence_for(const RebuildDifference& difference) const {
+cluster::Fence LocalReplica::fence_for(const RebuildDifference& difference) const {
   cluster::Fence fence{.batch = difference.batch, .cause = cluster::Fence::Cause::rebuild, .is_in_rebuild = true};
   const auto recorded = read_hash_log(env_.reactor().blocking_disk(), config_.data).value_or(HashLogContent{});
   for (const HashEntry& entry : recorded.entries) {
@@ -463,7 +463,7 @@ cluster::Fence StateMachine::fence_for(const RebuildDifference& difference) cons
 }
 
 /// Sets fence_ and fails if a rebuild has differed in the replay up to `batch`.
-Result<void> StateMachine::check_rebuilds(std::uint64_t batch) {
+Result<void> LocalReplica::check_rebuilds(std::uint64_t batch) {
   Result<void> equal = execution_->check_rebuilds(batch);
   if (equal) return equal;
   fence_ = fence_for(*execution_->rebuild_difference());
@@ -471,7 +471,7 @@ Result<void> StateMachine::check_rebuilds(std::uint64_t batch) {
   return equal;
 }
 
-void StateMachine::rebuild_objects(const ReplayPlan& plan, const Checkpoint& state) {
+void LocalReplica::rebuild_objects(const ReplayPlan& plan, const Checkpoint& state) {
   if (const std::string difference = restore_objects(env_.disk(), config_.data, *execution_, state);
       !difference.empty()) {
     uses_kept_objects_ = true;
@@ -485,7 +485,7 @@ void StateMachine::rebuild_objects(const ReplayPlan& plan, const Checkpoint& sta
 }
 
 /// Returns the batches at which a replay up to `last_index` stops for a comparison that no checkpoint makes.
-Result<std::set<std::uint64_t>> StateMachine::replay_stops(std::uint64_t last_index, bool ends_between_checkpoints) {
+Result<std::set<std::uint64_t>> LocalReplica::replay_stops(std::uint64_t last_index, bool ends_between_checkpoints) {
   std::set<std::uint64_t> stops{last_index};
   if (ends_between_checkpoints) stops.insert(std::min(hash_log_->last_index(), last_index));
   if (!env_.application.has_hosted_objects()) return stops;
@@ -496,7 +496,7 @@ Result<std::set<std::uint64_t>> StateMachine::replay_stops(std::uint64_t last_in
   return stops;
 }
 
-Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
+Result<ReplayResult> LocalReplica::replay(const ReplayPlan& plan) {
   const ReplayStart& start = plan.start;
   Disk& disk = env_.disk();
   auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
@@ -563,7 +563,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
 }
 
 /// Returns the newest snapshot after the start of `plan` that holds a state which the hash log records.
-Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(const ReplayPlan& plan) {
+Result<std::optional<ReplayStart>> LocalReplica::find_snapshot_after_mismatch(const ReplayPlan& plan) {
   const auto indexes = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
   for (const std::uint64_t index : indexes) {
     if (index <= plan.start.position.index || index > plan.commit_index) continue;
@@ -579,7 +579,7 @@ Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(co
 }
 
 /// Handles a replay that differs from the hash log. Moves the plan to a later snapshot, or else fences the member.
-Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& difference) {
+Result<void> LocalReplica::handle_mismatch(ReplayPlan& plan, const Error& difference) {
   if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
     // An operator may have chosen a state that precedes a confirmed skip.
     const auto explains = [&](const Skip& skip) {
@@ -621,7 +621,7 @@ Result<void> StateMachine::handle_mismatch(ReplayPlan& plan, const Error& differ
   return {};
 }
 
-void StateMachine::release_state() {
+void LocalReplica::release_state() {
   // These two read crash_markers_, which restore() replaces.
   watchdog_.reset();
   data_limit_.reset();
@@ -633,7 +633,7 @@ void StateMachine::release_state() {
 
 /// Starts a member that is fenced or waits for a verdict. It replays and executes nothing, but loads its recorded state
 /// hashes so that they can still be queried.
-Result<void> StateMachine::open_without_state(const JournalPosition& end, const Execution::Options& options) {
+Result<void> LocalReplica::open_without_state(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
   LOCKSTEP_TRY(open_hash_log(end.index));
@@ -668,7 +668,7 @@ Result<void> StateMachine::open_without_state(const JournalPosition& end, const 
   return {};
 }
 
-Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed,
+Result<void> LocalReplica::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed,
                                          const OperatorName& ordered_by) {
   using Next = cluster::Fence::Next;
   if (!fence_) return fail(ErrorCode::incomplete, "the member is no longer fenced; run the command again");
@@ -686,7 +686,7 @@ Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const Histor
   return {};
 }
 
-void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns) {
+void LocalReplica::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns) {
   SnapshotAgent::Options options;
   options.directory = config_.data;
   options.cluster_id = identity_.cluster_id;
@@ -713,7 +713,7 @@ void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
   snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }
 
-void StateMachine::enable_hash_log_pruning() {
+void LocalReplica::enable_hash_log_pruning() {
   Disk& disk = env_.reactor().blocking_disk();
   const auto enabled = hash_log_->enable_pruning(disk, [this, &disk] {
     const auto reader = JournalReader::open(disk, config_.data, 0);
@@ -722,7 +722,7 @@ void StateMachine::enable_hash_log_pruning() {
   if (!enabled) log(LogLevel::warning, "node", "the hash log will not be pruned: {}", enabled.error().message);
 }
 
-Agent& StateMachine::start_monitoring() {
+Agent& LocalReplica::start_monitoring() {
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).start_serving();
   slow_handlers_.start_serving();
   if (data_limit_) data_limit_->end_startup();
@@ -731,7 +731,7 @@ Agent& StateMachine::start_monitoring() {
 }
 
 /// Opens the file for the actors' log output. Call after replay, or replayed handlers would log their lines again.
-Result<void> StateMachine::open_actor_log() {
+Result<void> LocalReplica::open_actor_log() {
   if (config_.actor_log.empty()) return {};
   actor_log_ =
       LOCKSTEP_TRY(ActorLog::open(config_.actor_log, env_.layout.executors(), RecordLogOptions::WhenFull::drop,
@@ -742,7 +742,7 @@ Result<void> StateMachine::open_actor_log() {
 }
 
 /// Runs every executor up to the commit index, because at shutdown their threads may have stopped at different points.
-void StateMachine::finish_committed_batches() {
+void LocalReplica::finish_committed_batches() {
   BatchPool& pool = execution_->pool();
   checkpoints_->set_listener({});
   // Abandon any snapshot in progress, so that the executors do not wait for the snapshot thread, which has stopped.
@@ -755,7 +755,7 @@ void StateMachine::finish_committed_batches() {
   }
 }
 
-Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool has_diverged) {
+Result<void> LocalReplica::record_final_hashes(std::uint64_t durable_index, bool has_diverged) {
   if (!has_state()) return {};
   finish_committed_batches();
   if (checkpoints_->log_failed()) return {};
@@ -772,13 +772,13 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool
   return hash_log_->sync();
 }
 
-Result<void> StateMachine::save_state(const Checkpoint& hashes) {
+Result<void> LocalReplica::save_state(const Checkpoint& hashes) {
   const SnapshotHeader header = snapshot_header_of(hashes, identity_.cluster_id, encode(genesis_));
   return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application);
 }
 
 /// Returns the hashes after the last committed batch, if that batch is executed and durable.
-std::optional<Checkpoint> StateMachine::final_state(std::uint64_t durable_index) {
+std::optional<Checkpoint> LocalReplica::final_state(std::uint64_t durable_index) {
   BatchPool& pool = execution_->pool();
   const std::uint64_t last = pool.committed().read();
   if (last == 0 || last > durable_index || pool.executed_by_all() != last) return std::nullopt;
@@ -787,7 +787,7 @@ std::optional<Checkpoint> StateMachine::final_state(std::uint64_t durable_index)
   return execution_->end(pool.header(last));
 }
 
-Result<StateMachine::SavedFile> StateMachine::save_to(const std::string& directory) {
+Result<LocalReplica::SavedFile> LocalReplica::save_to(const std::string& directory) {
   execution_->scan_memory();
   const std::string_view suffix = execution_->corruption().is_raised() ? corrupt_copy_suffix : "";
 
@@ -806,11 +806,11 @@ Result<StateMachine::SavedFile> StateMachine::save_to(const std::string& directo
   return SavedFile{hashes->batch, snapshot_name(hashes->batch) + std::string(suffix)};
 }
 
-bool StateMachine::has_room_for_copy() {
+bool LocalReplica::has_room_for_copy() {
   return snapshots_ == nullptr || snapshots_->metrics().available_bytes.value() >= state_bytes();
 }
 
-Result<void> StateMachine::keep_corrupt_copy() {
+Result<void> LocalReplica::keep_corrupt_copy() {
   if (is_copy_kept_ || execution_->pool().committed().read() == replayed_.end.index) return {};
 
   // A compaction may hold its batch. That batch's hashes are wrong, so they must not reach the hash log.
@@ -837,7 +837,7 @@ Result<void> StateMachine::keep_corrupt_copy() {
   return {};
 }
 
-Result<void> StateMachine::keep_final_objects() {
+Result<void> LocalReplica::keep_final_objects() {
   if (execution_->rebuild_difference() != nullptr) return {};
   if (std::ranges::any_of(recent_skips(), &Skip::is_of_saves))
     return fail(ErrorCode::incomplete, "a save has crashed this build");
@@ -845,7 +845,7 @@ Result<void> StateMachine::keep_final_objects() {
   return hashes ? keep_objects(env_.disk(), config_.data, *execution_, *hashes) : Result<void>();
 }
 
-Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
+Result<void> LocalReplica::save_final_snapshot(std::uint64_t durable_index) {
   const auto hashes = final_state(durable_index);
   if (!hashes) return {};
   const std::uint64_t last = hashes->batch;
@@ -862,7 +862,7 @@ Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
   return remove_kept_objects(env_.disk(), config_.data, state.snapshot_index + 1, last);
 }
 
-void StateMachine::remove_unused_snapshots() {
+void LocalReplica::remove_unused_snapshots() {
   const std::uint64_t last = replayed_.end.index;
   if (is_log_only() || execution_->snapshots()->needed.load(std::memory_order_relaxed) > last) return;
   for (const std::uint64_t index : list_snapshots(env_.disk(), config_.data).value_or(std::vector<std::uint64_t>())) {

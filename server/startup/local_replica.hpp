@@ -27,7 +27,7 @@
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/watchdog.hpp"
-#include "runtime/execution/execution.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -48,7 +48,7 @@ struct ExecutorActivity {
 /// Returns CrashFile::Start::conditions.
 [[nodiscard]] std::uint64_t crash_conditions(const NodeConfig& config);
 
-class StateMachine {
+class LocalReplica {
  public:
   struct ReplayPlan {
     ReplayStart start;
@@ -70,10 +70,10 @@ class StateMachine {
   /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
   /// hash log. After a mismatch, starts from a later snapshot. Without one, a standalone node fails to open and a
   /// cluster member opens with execution disabled.
-  [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
+  [[nodiscard]] static Result<std::unique_ptr<LocalReplica>> open(const NodeEnvironment& env, const HardState& identity,
                                                                   const Genesis& genesis, ReplayPlan plan);
 
-  ~StateMachine() {
+  ~LocalReplica() {
     if (leaves_memory_to_exec_) std::ignore = execution_.release();
   }
   /// Makes the destructor leave the actors allocated. exec() frees millions of them much faster.
@@ -170,7 +170,7 @@ class StateMachine {
   [[nodiscard]] ActorLog* actor_log() { return actor_log_.get(); }
 
  private:
-  StateMachine(const NodeEnvironment& env, const HardState& identity, const Genesis& genesis)
+  LocalReplica(const NodeEnvironment& env, const HardState& identity, const Genesis& genesis)
       : env_(env), config_(env.config), identity_(identity), genesis_(genesis) {}
 
   /// The outcome of restore(). After a mismatch, it has changed the plan or fenced the member.

@@ -1,5 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-# ../test_kit/meson.build compiles these sources.
 backup_sources = files(
   'agent.cpp',
   'backup.cpp',
@@ -13,5 +12,7 @@ backup_sources = files(
   'source.cpp',
   'store.cpp',
 )
+backup_lib = static_library('lockstep_backup', backup_sources, dependencies: [replay_dep, cold_pch_dep], override_options: cold_code)
+backup_dep = declare_dependency(link_with: backup_lib, dependencies: replay_dep)
 
 backup_tests = files('backup_test.cpp')

@@ -1,5 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-# ../test_kit/meson.build compiles these sources.
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_list.cpp',
@@ -83,6 +82,15 @@ foreach name : ['commands.py', 'debuggee.py', 'navigator.py', 'printers.py', 'tr
 endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',
   configuration: {'modules': gdb_modules})
+
+# These are three units. With fewer, a compiler would need over 2 GiB of memory.
+replay_deps = [cluster_dep, protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
+replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
+replay_checks_lib = static_library('lockstep_replay_checks', replay_checks_sources, kwargs: replay_options)
+replay_debugger_lib = static_library('lockstep_replay_debugger', replay_debugger_sources, kwargs: replay_options)
+replay_lib = static_library('lockstep_replay', replay_core_sources, kwargs: replay_options,
+  objects: [replay_checks_lib.extract_all_objects(recursive: false), replay_debugger_lib.extract_all_objects(recursive: false)])
+replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
 
 replay_tests = files(
   'checks/call_checker_test.cpp',

@@ -48,8 +48,8 @@ server_sources = files(
   'upgrade/upgrade_coordinator.cpp',
 )
 server_lib = static_library('lockstep_server', server_sources, override_options: tool_code,
-  dependencies: [replay_dep, clients_dep, toml_dep, tool_pch_dep])
-server_dep = declare_dependency(link_with: server_lib, dependencies: [replay_dep, clients_dep])
+  dependencies: [test_kit_dep, clients_dep, toml_dep, tool_pch_dep])
+server_dep = declare_dependency(link_with: server_lib, dependencies: [test_kit_dep, clients_dep])
 
 server_tests = files(
   'admin/admin_api_test.cpp',

@@ -13,18 +13,9 @@ test_kit_sources = files(
   'simulation.cpp',
   'test_kit.cpp',
 )
-
-# replay/, backup/, history/ and this folder are four units. With fewer, a compiler would need over 2 GiB of memory. Each further
-# unit would compile the same templates again.
-replay_deps = [cluster_dep, protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
-replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
-replay_checks_lib = static_library('lockstep_replay_checks', replay_checks_sources, kwargs: replay_options)
-replay_debugger_lib = static_library('lockstep_replay_debugger', replay_debugger_sources, kwargs: replay_options)
-history_lib = static_library('lockstep_history', history_sources, kwargs: replay_options)
-replay_lib = static_library('lockstep_replay', replay_core_sources, backup_sources, test_kit_sources, kwargs: replay_options,
-  objects: [replay_checks_lib.extract_all_objects(recursive: false), replay_debugger_lib.extract_all_objects(recursive: false),
-    history_lib.extract_all_objects(recursive: false)])
-replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
+test_kit_lib = static_library('lockstep_test_kit', test_kit_sources, dependencies: [history_dep, cold_pch_dep],
+  override_options: cold_code)
+test_kit_dep = declare_dependency(link_with: test_kit_lib, dependencies: history_dep)
 
 test_kit_tests = files(
   'access_test.cpp',

@@ -51,9 +51,9 @@ unit_tests = {
   'hostile': ['node', [hostile_tests], [hostile_dep, common_deps]],
   'journal': ['node', [journal_tests], [disk_fakes_dep, lazy_fill_dep]],
   'protocols': ['node', [protocols_tests + redis_tests],
-    [redis_dep, replay_dep, drawing_dep, common_deps, declare_dependency(sources: quotes_messages)]],
+    [redis_dep, test_kit_dep, drawing_dep, common_deps, declare_dependency(sources: quotes_messages)]],
   'runtime': ['node', [runtime_core_tests + cluster_tests, runtime_executor_tests, runtime_perimeter_tests],
-    [replay_dep, clients_dep, io_support_dep, common_deps]],
+    [test_kit_dep, clients_dep, io_support_dep, common_deps]],
   'server': ['node', [server_tests], [server_dep, common_deps]],
   # These tests fork, so their process must have no other threads.
   'seccomp': ['node', [seccomp_tests], [runtime_dep, io_support_dep, fakes_dep]],
@@ -61,16 +61,16 @@ unit_tests = {
   'threads': ['node', [threads_tests], [server_dep, load_dep, bank_dep, kv_dep, io_support_dep, fakes_dep]],
 
   # These tests replace operator new.
-  'allocation': ['unit', [allocation_tests], [replay_dep, fakes_dep, heap_count_dep]],
+  'allocation': ['unit', [allocation_tests], [test_kit_dep, fakes_dep, heap_count_dep]],
   # The libraries that applications call.
-  'bank': ['unit', [bank_tests], [replay_dep, bank_dep, regions_dep, common_deps]],
+  'bank': ['unit', [bank_tests], [test_kit_dep, bank_dep, regions_dep, common_deps]],
   'clients': ['unit', [clients_tests], [clients_dep, runtime_dep, common_deps]],
-  'test_kit': ['unit', [test_kit_tests], [replay_dep, common_deps]],
+  'test_kit': ['unit', [test_kit_tests], [test_kit_dep, common_deps]],
 
-  'backup': ['tools', [backup_tests], [replay_dep, common_deps]],
-  'matching_engine': ['tools', [matching_engine_tests], [replay_dep, matching_dep, common_deps]],
-  'outbox_actor': ['tools', [outbox_tests], [replay_dep, outbox_dep, common_deps]],
-  'replay': ['tools', [replay_tests], [replay_dep, drawing_dep, common_deps]],
+  'backup': ['tools', [backup_tests], [test_kit_dep, common_deps]],
+  'matching_engine': ['tools', [matching_engine_tests], [test_kit_dep, matching_dep, common_deps]],
+  'outbox_actor': ['tools', [outbox_tests], [test_kit_dep, outbox_dep, common_deps]],
+  'replay': ['tools', [replay_tests], [test_kit_dep, drawing_dep, common_deps]],
   'tools': ['tools', [tools_tests], [tools_dep, drawing_dep, bank_dep, kv_dep, common_deps]],
 }
 test_files = []  # See one_file/meson.build.
@@ -97,12 +97,12 @@ endforeach
 # The sanitizers report a null dereference themselves.
 foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
   test('null_trap_O' + level, executable('null_trap_O' + level, '../runtime/crash/null_trap_test.cpp', test_messages,
-    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
+    dependencies: [test_kit_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
 endforeach
 
 foreach level : ['0', '2']
   test('invalidation_O' + level, executable('invalidation_O' + level, '../test_kit/invalidation_test.cpp', test_messages,
-    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit',
+    dependencies: [test_kit_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit',
     timeout: 600)
 endforeach
 

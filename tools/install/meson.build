@@ -7,7 +7,7 @@ public_args = ['-ffp-contract=off', '-fsigned-char']
 flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdout().strip()
 
 if meson.is_subproject()
-  meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, replay_lib],
+  meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
     compile_args: public_args + sdk_args, link_args: public_link_args, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
@@ -15,7 +15,8 @@ if meson.is_subproject()
 endif
 
 archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, clients_lib, runtime_lib, consensus_lib, cluster_lib,
-  protocols_lib, replay_lib, server_lib, parser_lib, load_lib, assets_lib, tools_lib, raft.get_variable('raft_lib')]
+  protocols_lib, replay_lib, backup_lib, history_lib, test_kit_lib, server_lib, parser_lib, load_lib, assets_lib, tools_lib,
+  raft.get_variable('raft_lib')]
 installed_lib = custom_target(input: archives, output: 'liblockstep.a', install: true, install_tag: 'devel',
   command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 alias_target('installed', installed_lib, c_client_lib, browser_client, lockstep)

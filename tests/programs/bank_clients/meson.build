@@ -3,7 +3,7 @@ bank_client = executable('bank_client', 'bank_client.cpp',
   dependencies: [bank_dep, clients_dep, actors_dep, fmt_dep, thread_dep, pch_dep])
 call_client = executable('call_client', 'call_client.cpp', dependencies: [bank_dep, clients_dep, cold_pch_dep],
   override_options: cold_code)
-sample_journal = executable('sample_journal', 'sample_journal.cpp', dependencies: [bank_dep, replay_dep, cold_pch_dep],
+sample_journal = executable('sample_journal', 'sample_journal.cpp', dependencies: [bank_dep, test_kit_dep, cold_pch_dep],
   override_options: cold_code)
 add_languages('c', native: false)
 scenario_client = executable('scenario_client', 'scenario_client.c', dependencies: c_client_dep,

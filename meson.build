@@ -94,7 +94,7 @@ zstd_dep = dependency('libzstd')
 # lockstep writes to the internals of libraft (cluster/consensus/raft_library.hpp), so it links only the pinned source. A shared
 # library could be replaced after the build.
 subprojects = meson.global_source_root() / 'subprojects'
-run_command('tools/install/fetch_libraft.sh', subprojects, get_option('wrap_mode') == 'nodownload' ? '--offline' : [],
+run_command('scripts/install/fetch_libraft.sh', subprojects, get_option('wrap_mode') == 'nodownload' ? '--offline' : [],
   check: false)
 raft = subproject('raft', version: '==0.22.1', required: false)
 if not raft.found()
@@ -133,6 +133,7 @@ subdir('history')
 subdir('test_kit')
 subdir('server')
 subdir('tools')
+subdir('scripts/install')
 if not meson.is_subproject()
   subdir('examples')
   subdir('tests')

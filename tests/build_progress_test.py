@@ -5,7 +5,7 @@ import runpy
 import subprocess
 from pathlib import Path
 
-PROGRESS = Path(__file__).resolve().parent.parent / "tools/compile/progress.py"
+PROGRESS = Path(__file__).resolve().parent.parent / "scripts/compile/progress.py"
 
 
 def build(directory, command):

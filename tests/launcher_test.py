@@ -14,7 +14,7 @@ from programs import compiler
 
 pytestmark = pytest.mark.skipif(not shutil.which("ccache"), reason="ccache is missing")
 
-COPIED = ["tools/compile/launcher.py", "base/pch/meson.build", "base/pch/empty.cpp", "meson_options.txt"]
+COPIED = ["scripts/compile/launcher.py", "base/pch/meson.build", "base/pch/empty.cpp", "meson_options.txt"]
 PROJECT = {
     "meson.build": """project('sample', 'cpp')
 cpp = meson.get_compiler('cpp')

@@ -15,13 +15,11 @@ from meson_tests import STAGE_OF_SUITE, introspect, suites_of
 from passes import ROOT, git_paths, is_test_script, scripts_run_by, source_paths
 
 # In these patterns, * also matches a slash. A pattern that starts with ! excludes its files.
-BUILD = "dev meson.build meson_options.txt subprojects/* tools/compile/* tests/meson.build"
+BUILD = "dev meson.build meson_options.txt subprojects/* scripts/compile/* tests/meson.build"
 SDK = f"{BUILD} base/* schemas/* actors/*"
 NODE = f"{SDK} journal/* runtime/* cluster/* protocols/* server/*"
 LIBRARY = f"{NODE} clients/cpp/* replay/* backup/* history/* test_kit/*"
-PROGRAMS = (
-    f"{LIBRARY} clients/* tools/* examples/* demos/* tests/programs/* !tools/docs/* !tools/format/* !tools/lint/*"
-)
+PROGRAMS = f"{LIBRARY} clients/* tools/* scripts/install/* examples/* demos/* tests/programs/*"
 HARNESS = "tests/conftest.py tests/pytest.ini tests/harness/*"
 END_TO_END = f"{PROGRAMS} {HARNESS} tests/end_to_end/* docs/*"
 TEST_MAIN = "tests/doctest_main.cpp tests/lazy_fill.cpp"
@@ -33,7 +31,7 @@ NEEDED_BY = {
     "default": "*",
     "end-to-end": f"{END_TO_END} {SIMULATIONS} deploy/* tests/campaigns/* tests/golden/*",
     "instructions": f"{LIBRARY} examples/*pp examples/*.fbs bench/instructions/* tests/simulator/* !*_test.cpp",
-    "lint": f"{BUILD} *.cpp *.hpp .clang-tidy tools/lint/*",
+    "lint": f"{BUILD} *.cpp *.hpp .clang-tidy scripts/lint/*",
     "end-to-end-rest": f"{END_TO_END} deploy/* tests/divergence/* tests/explore/* bench/large/*",
     "asan": f"{NODE} {TEST_MAIN} clients/cpp/* tools/load/* tests/fuzz/*",
     "campaigns": f"{END_TO_END} {SIMULATIONS} tests/campaigns/* tests/explore/* tests/faults/* tests/samples/* "
@@ -44,10 +42,10 @@ NEEDED_BY = {
     "fuzz": f"{BUILD} actors/src/state/* actors/src/messages/* journal/* protocols/* examples/kv/redis/* runtime/authentication/* runtime/perimeter/* "
     "cluster/transport/* tests/fuzz/* !*_test.cpp",
     "benchmarks": f"{SDK} *.hpp bench/* !*_test.cpp",
-    "includes": "tools/lint/*",  # Also each header whose includes have changed.
-    "vm": "runtime/io/* server/host/* deploy/* tools/install/* tests/vm/*",
+    "includes": "scripts/lint/*",  # Also each header whose includes have changed.
+    "vm": "runtime/io/* server/host/* deploy/* scripts/install/* tests/vm/*",
     "kubernetes": "deploy/container/* deploy/kubernetes/* deploy/README.md tests/kubernetes/*",
-    "fresh": "packages.list tools/install/toolchain.sh",
+    "fresh": "packages.list scripts/install/toolchain.sh",
 }
 
 

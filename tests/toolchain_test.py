@@ -29,7 +29,7 @@ def link_toolchain(work, *tools, status=0):
             os.symlink(shutil.which(name), f"basic/{name}")
 
     environment = f"PATH={work}/host:{work}/basic", f"XDG_DATA_HOME={work}/data"
-    return capture("env", *environment, f"{root}/tools/install/toolchain.sh", "links", *tools, status=status).stderr
+    return capture("env", *environment, f"{root}/scripts/install/toolchain.sh", "links", *tools, status=status).stderr
 
 
 def test_an_old_package_is_named_before_any_work(work):
@@ -64,7 +64,7 @@ def test_a_tool_comes_from_conda_forge_only_while_the_host_has_no_new_one(work):
 
 
 def test_each_archive_of_libraft_has_its_own_hash(work):
-    script = root / "tools/install/fetch_libraft.sh"
+    script = root / "scripts/install/fetch_libraft.sh"
     debian_hash = script.read_text().partition("\nhash=")[2].split()[0]
     assert debian_hash not in (root / "subprojects/raft.wrap").read_text()
     os.makedirs("packagecache/raft-0.22.1")

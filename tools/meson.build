@@ -69,8 +69,6 @@ tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
 lockstep = executable('lockstep', 'cli/lockstep_main.cpp', dependencies: [tools_dep, pch_dep],
   install: not meson.is_subproject())
 
-subdir('install')
-
 tools_tests = files(
   'cli/cluster_status_test.cpp',
   'cli/example_request_test.cpp',

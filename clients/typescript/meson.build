@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # The client for web pages as one file. The web console uses the compiler and the bundler that are installed here.
-npm_install = find_program('../../tools/install/npm_install.sh')
+npm_install = find_program('../../scripts/install/npm_install.sh')
 npm_tools = meson.current_build_dir() / 'node_modules/.bin'
 is_needed = not meson.is_subproject() or get_option('console').allowed()
 has_typescript = is_needed and find_program('npm', required: get_option('typescript')).found()

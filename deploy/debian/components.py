@@ -86,7 +86,7 @@ def embedded_libraries():
     libraries = [debian_library(name, *row) for name, row in FROM_DEBIAN.items()]
     libraries += [raft_library(), runtime_library(), *console_libraries()]
 
-    noticed = re.findall(r"(?m)^Files: (\S+)/\*$", (ROOT / "tools/install/licenses/NOTICE").read_text())
+    noticed = re.findall(r"(?m)^Files: (\S+)/\*$", (ROOT / "scripts/install/licenses/NOTICE").read_text())
     if differing := set(noticed) ^ {each["name"] for each in libraries}:
         sys.exit(f"components: {', '.join(sorted(differing))} must be in both NOTICE and components.py; add the entry")
     return libraries

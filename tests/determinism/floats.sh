@@ -25,7 +25,7 @@ fi
 
 read -ra sdk < <(pkg-config --cflags --libs "$(find "$build/tests/programs/sdk" -name lockstep.pc)")
 # clang would otherwise take the linker from the directory of g++, which may not search the system's libraries.
-clang="clang++-22 $("$here/../../tools/install/clang_options.sh") --ld-path=$(command -v ld)"
+clang="clang++-22 $("$here/../../scripts/install/clang_options.sh") --ld-path=$(command -v ld)"
 for compiler in 'g++ -O0' "$clang -O2"; do
   $compiler -std=c++23 -I"$build/tests/determinism" "$here/particles.cpp" "${sdk[@]}" -o "$work/other"
   "$work/other" verify --data "$work/data" >"$work/report" || die "$compiler: $(cat "$work/report")"

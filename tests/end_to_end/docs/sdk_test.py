@@ -265,7 +265,7 @@ def each_compiler(request):
         return compiler.split()
     if not shutil.which(request.param):
         pytest.skip(f"{request.param} is not installed")
-    return [request.param, run(f"{source}/tools/install/clang_options.sh").strip()]
+    return [request.param, run(f"{source}/scripts/install/clang_options.sh").strip()]
 
 
 def test_the_sdk_leaves_the_macros_of_a_release_build_alone(work, pkg_config_path, each_compiler):

@@ -19,9 +19,9 @@
 #include <string>
 #include <vector>
 
-#include "journal/read/reader.hpp"
 #include "cluster/context.hpp"
 #include "cluster/recovery/repair_responder.hpp"
+#include "journal/read/reader.hpp"
 
 namespace lockstep::cluster {
 

@@ -12,11 +12,11 @@
 
 #include "base/error.hpp"
 #include "cluster/consensus/engine.hpp"
-#include "journal/write/writer.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "cluster/no_op_queue.hpp"
 #include "cluster/recovery/checkpoint_agreement.hpp"
 #include "cluster/transport/peer_mesh.hpp"
+#include "journal/write/writer.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/leadership.hpp"

@@ -10,10 +10,10 @@
 #include <cstdint>
 
 #include "cluster/context.hpp"
-#include "cluster/recovery/loss_detector.hpp"
 #include "cluster/membership/membership_changer.hpp"
 #include "cluster/read_index.hpp"
 #include "cluster/recovery/divergence_monitor.hpp"
+#include "cluster/recovery/loss_detector.hpp"
 #include "cluster/transport/clock_watch.hpp"
 
 namespace lockstep::cluster {

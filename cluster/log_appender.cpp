@@ -10,10 +10,10 @@
 
 #include "base/audit.hpp"
 #include "base/log.hpp"
-#include "journal/format/block.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/stored_log.hpp"
+#include "journal/format/block.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::cluster {
 

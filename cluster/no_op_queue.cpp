@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "journal/format/block.hpp"
 #include "cluster/log_entry.hpp"
+#include "journal/format/block.hpp"
 
 namespace lockstep::cluster {
 

@@ -9,8 +9,8 @@
 
 #include "base/audit.hpp"
 #include "base/log.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "cluster/log_entry.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep::cluster {

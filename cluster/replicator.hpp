@@ -32,23 +32,23 @@
 #include <span>
 #include <tuple>
 
-#include "lockstep/address.hpp"
 #include "cluster/append_sender.hpp"
 #include "cluster/context.hpp"
 #include "cluster/hash_secret_agreement.hpp"
-#include "cluster/recovery/corruption_response.hpp"
-#include "cluster/progress_monitor.hpp"
 #include "cluster/leader_gate.hpp"
 #include "cluster/log_appender.hpp"
 #include "cluster/membership/membership_changer.hpp"
 #include "cluster/membership/membership_history.hpp"
 #include "cluster/membership/peer_roster.hpp"
+#include "cluster/progress_monitor.hpp"
+#include "cluster/recovery/corruption_response.hpp"
 #include "cluster/recovery/divergence_monitor.hpp"
-#include "cluster/recovery/verdicts.hpp"
 #include "cluster/recovery/repair_responder.hpp"
+#include "cluster/recovery/verdicts.hpp"
 #include "cluster/snapshot/snapshot_transfer.hpp"
 #include "cluster/status_publisher.hpp"
 #include "cluster/upgrade_channel.hpp"
+#include "lockstep/address.hpp"
 
 namespace lockstep::cluster {
 

@@ -10,10 +10,10 @@
 
 #include "base/clock.hpp"
 #include "base/testing/results.hpp"
-#include "journal/testing/batches.hpp"
-#include "journal/testing/memory_disk.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/snapshot/snapshot_manifest.hpp"
+#include "journal/testing/batches.hpp"
+#include "journal/testing/memory_disk.hpp"
 #include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::replicator_test {

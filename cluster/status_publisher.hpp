@@ -12,8 +12,8 @@
 #include "base/metrics.hpp"
 #include "cluster/consensus/engine.hpp"
 #include "cluster/context.hpp"
-#include "cluster/progress_monitor.hpp"
 #include "cluster/membership/membership_history.hpp"
+#include "cluster/progress_monitor.hpp"
 #include "cluster/snapshot/snapshot_fetch.hpp"
 
 namespace lockstep::cluster {

@@ -6,13 +6,13 @@
 #include <algorithm>
 #include <utility>
 
+#include "cluster/log_entry.hpp"
+#include "cluster/saved_entries.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/maintenance.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "cluster/log_entry.hpp"
-#include "cluster/saved_entries.hpp"
 
 namespace lockstep::cluster {
 

@@ -10,9 +10,9 @@
 
 #include "base/error.hpp"
 #include "cluster/consensus/engine.hpp"
+#include "cluster/snapshot/snapshot_manifest.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/hard_state.hpp"
-#include "cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
 

@@ -16,8 +16,8 @@
 #include "base/clock.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/core/frames.hpp"
 #include "runtime/apply/execution.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

@@ -11,9 +11,9 @@
 #include "base/cpu.hpp"
 #include "bench/support/cpu.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/runner.hpp"
-#include "runtime/apply/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

@@ -7,8 +7,8 @@
 #include <cstring>
 
 #include "bank.hpp"
-#include "runtime/core/frames.hpp"
 #include "runtime/apply/execution.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {

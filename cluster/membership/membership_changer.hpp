@@ -23,8 +23,8 @@
 
 #include "base/error.hpp"
 #include "cluster/consensus/engine.hpp"
-#include "journal/format/operator_name.hpp"
 #include "cluster/context.hpp"
+#include "journal/format/operator_name.hpp"
 
 namespace lockstep::cluster {
 

@@ -28,8 +28,8 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/format/batch.hpp"
 #include "cluster/transport/peer_frames.hpp"
+#include "journal/format/batch.hpp"
 
 namespace lockstep::cluster {
 

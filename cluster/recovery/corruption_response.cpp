@@ -4,8 +4,8 @@
 #include <algorithm>
 
 #include "base/log.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "cluster/recovery/batch_frames.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::cluster {
 

@@ -21,8 +21,8 @@
 #include <utility>
 
 #include "cluster/context.hpp"
-#include "cluster/progress_monitor.hpp"
 #include "cluster/membership/membership_changer.hpp"
+#include "cluster/progress_monitor.hpp"
 #include "runtime/executor/maintenance/corruption_alarm.hpp"
 
 namespace lockstep::cluster {

@@ -24,9 +24,9 @@
 #include <optional>
 #include <span>
 
-#include "journal/format/skip.hpp"
 #include "cluster/context.hpp"
 #include "cluster/recovery/member_state.hpp"
+#include "journal/format/skip.hpp"
 
 namespace lockstep::cluster {
 

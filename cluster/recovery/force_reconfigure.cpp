@@ -5,16 +5,16 @@
 
 #include <utility>
 
+#include "cluster/log_entry.hpp"
+#include "cluster/membership/membership_history.hpp"
+#include "cluster/recovery/member_state.hpp"
+#include "cluster/stored_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/append_record.hpp"
 #include "journal/write/recovery.hpp"
-#include "cluster/log_entry.hpp"
-#include "cluster/membership/membership_history.hpp"
-#include "cluster/recovery/member_state.hpp"
-#include "cluster/stored_log.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/io/sockets.hpp"
 

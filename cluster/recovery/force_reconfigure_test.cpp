@@ -4,13 +4,13 @@
 #include <doctest/doctest.h>
 
 #include "base/testing/results.hpp"
-#include "journal/read/reader.hpp"
-#include "journal/testing/memory_disk.hpp"
-#include "journal/write/append_record.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/membership/membership_history.hpp"
 #include "cluster/recovery/member_state.hpp"
 #include "cluster/stored_log.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/testing/memory_disk.hpp"
+#include "journal/write/append_record.hpp"
 
 namespace lockstep::force_reconfigure_test {
 

@@ -7,12 +7,12 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
-#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

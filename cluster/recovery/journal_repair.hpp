@@ -28,11 +28,11 @@
 #include <string>
 #include <vector>
 
-#include "journal/write/recovery.hpp"
 #include "cluster/recovery/repair_responder.hpp"
 #include "cluster/snapshot/snapshot_fetch.hpp"
 #include "cluster/stored_log.hpp"
 #include "cluster/transport/peer_mesh.hpp"
+#include "journal/write/recovery.hpp"
 #include "runtime/core/agent.hpp"
 
 namespace lockstep::cluster {

@@ -10,9 +10,9 @@
 #include <vector>
 
 #include "base/log.hpp"
+#include "cluster/recovery/old_markers.hpp"
 #include "journal/disk/replace_file.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "cluster/recovery/old_markers.hpp"
 
 namespace lockstep::cluster {
 namespace {

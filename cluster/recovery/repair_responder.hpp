@@ -16,12 +16,12 @@
 #include <vector>
 
 #include "cluster/consensus/entry.hpp"
-#include "journal/disk/disk.hpp"
-#include "journal/read/reader.hpp"
 #include "cluster/context.hpp"
 #include "cluster/membership/membership_changer.hpp"
 #include "cluster/recovery/batch_frames.hpp"
 #include "cluster/snapshot/snapshot_transfer.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/read/reader.hpp"
 
 namespace lockstep::cluster {
 

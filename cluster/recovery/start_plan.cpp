@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <vector>
 
-#include "journal/snapshot/snapshot_install.hpp"
 #include "cluster/recovery/start_steps.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
 
 namespace lockstep {
 namespace {

@@ -12,9 +12,9 @@
 #include <string_view>
 
 #include "base/error.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/hard_state.hpp"
-#include "cluster/recovery/member_state.hpp"
 #include "runtime/crash/crash_record.hpp"
 
 namespace lockstep {

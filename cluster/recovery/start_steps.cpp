@@ -7,6 +7,8 @@
 #include <bit>
 
 #include "base/log.hpp"
+#include "cluster/recovery/member_state.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/replace_file.hpp"
 #include "journal/format/hash_log.hpp"
@@ -14,8 +16,6 @@
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "cluster/recovery/member_state.hpp"
-#include "cluster/transport/build_id.hpp"
 
 namespace lockstep::cluster {
 namespace {

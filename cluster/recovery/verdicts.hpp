@@ -33,12 +33,12 @@
 #include <utility>
 #include <vector>
 
-#include "journal/repair/skips.hpp"
 #include "cluster/context.hpp"
-#include "cluster/recovery/loss_detector.hpp"
 #include "cluster/membership/peer_roster.hpp"
 #include "cluster/recovery/epochs.hpp"
 #include "cluster/recovery/judge.hpp"
+#include "cluster/recovery/loss_detector.hpp"
+#include "journal/repair/skips.hpp"
 #include "runtime/crash/bans.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"

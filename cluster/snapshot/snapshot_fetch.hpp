@@ -20,9 +20,9 @@
 #include <utility>
 
 #include "cluster/consensus/message.hpp"
+#include "cluster/snapshot/snapshot_frames.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
-#include "cluster/snapshot/snapshot_frames.hpp"
 
 namespace lockstep::cluster {
 

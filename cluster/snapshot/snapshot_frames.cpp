@@ -5,9 +5,9 @@
 #include <cstring>
 #include <utility>
 
+#include "cluster/log_entry.hpp"
 #include "journal/format/format.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "cluster/log_entry.hpp"
 
 namespace lockstep::cluster {
 

@@ -7,11 +7,11 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "cluster/recovery/batch_frames.hpp"
+#include "cluster/snapshot/snapshot_manifest.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "cluster/recovery/batch_frames.hpp"
-#include "cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
 namespace {

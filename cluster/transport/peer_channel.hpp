@@ -30,8 +30,8 @@
 #include "base/aligned_buffer.hpp"
 #include "base/error.hpp"
 #include "cluster/consensus/entry.hpp"
-#include "lockstep/manifest.hpp"
 #include "cluster/transport/peer_frames.hpp"
+#include "lockstep/manifest.hpp"
 
 namespace lockstep::cluster {
 

@@ -13,9 +13,9 @@
 #include <utility>
 
 #include "base/text.hpp"
-#include "journal/format/block.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/snapshot/snapshot_frames.hpp"
+#include "journal/format/block.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {

@@ -62,13 +62,13 @@
 
 #include "base/error.hpp"
 #include "cluster/consensus/message.hpp"
+#include "cluster/recovery/judge.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/format/batch.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/operator_name.hpp"
 #include "lockstep/detail/siphash.hpp"
-#include "cluster/recovery/judge.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/leadership.hpp"
 

@@ -7,10 +7,10 @@
 #include <deque>
 #include <iterator>
 
-#include "journal/testing/batches.hpp"
-#include "journal/testing/golden.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/snapshot/snapshot_frames.hpp"
+#include "journal/testing/batches.hpp"
+#include "journal/testing/golden.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
 
 namespace lockstep::peer_frames_test {

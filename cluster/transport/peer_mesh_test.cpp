@@ -11,9 +11,9 @@
 
 #include "base/clock.hpp"
 #include "base/testing/results.hpp"
+#include "cluster/log_entry.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "cluster/log_entry.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/testing/test_authority.hpp"

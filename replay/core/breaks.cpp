@@ -3,10 +3,10 @@
 
 #include <algorithm>
 
+#include "cluster/recovery/member_state.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
-#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep {
 namespace {

@@ -16,11 +16,11 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/disk/replace_file.hpp"
 #include "replay/core/position.hpp"
 #include "replay/core/releases.hpp"
-#include "cluster/transport/build_id.hpp"
 
 namespace lockstep {
 namespace {

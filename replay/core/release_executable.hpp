@@ -10,8 +10,8 @@
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
-#include "replay/core/history_file.hpp"
 #include "cluster/transport/build_id.hpp"
+#include "replay/core/history_file.hpp"
 
 namespace lockstep {
 

@@ -5,9 +5,9 @@
 
 #include <bit>
 
+#include "cluster/transport/build_id.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/replay.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 
 namespace lockstep {

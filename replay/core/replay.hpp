@@ -13,9 +13,9 @@
 #include "base/clock.hpp"
 #include "base/error.hpp"
 #include "journal/read/reader.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/upgrade_record.hpp"
-#include "runtime/apply/execution.hpp"
 
 namespace lockstep {
 

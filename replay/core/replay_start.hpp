@@ -12,8 +12,8 @@
 #include "base/error.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "runtime/core/genesis.hpp"
 #include "runtime/apply/execution.hpp"
+#include "runtime/core/genesis.hpp"
 #include "runtime/executor/snapshots/snapshot_load.hpp"
 
 namespace lockstep {

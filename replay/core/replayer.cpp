@@ -10,6 +10,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
@@ -19,7 +20,6 @@
 #include "replay/core/replay_start.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"

@@ -10,6 +10,7 @@
 #include <set>
 #include <utility>
 
+#include "cluster/recovery/member_state.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/evidence.hpp"
 #include "replay/core/replayer.hpp"
@@ -17,7 +18,6 @@
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
-#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep {
 namespace {

@@ -151,8 +151,8 @@ NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, LocalReplica& repl
   const auto [progress, pause_ms, expected_save_ms, save_ms] = agent.status();
   const auto saves = std::views::values(save_ms);
   return {.phase = phase_names[static_cast<int>(progress.phase)],
-          .has_snapshot =
-              replica.snapshots() != nullptr && replica.snapshots()->reply().last_index > replica.genesis().frozen_batch,
+          .has_snapshot = replica.snapshots() != nullptr &&
+                          replica.snapshots()->reply().last_index > replica.genesis().frozen_batch,
           .attempt = progress.attempt,
           .term = progress.term,
           .plan = progress.plan,

@@ -83,7 +83,8 @@ void HealthMonitor::watch_full_memory() {
 /// The journal still reaches from the present state, so a new snapshot is all that a restart needs.
 void HealthMonitor::replace_missing_snapshot() {
   const std::uint64_t missing = log_.directory().missing_snapshot();
-  if (missing == 0 || replica_.is_log_only() || !replica_.execution().snapshots()->require_snapshot(missing + 1)) return;
+  if (missing == 0 || replica_.is_log_only() || !replica_.execution().snapshots()->require_snapshot(missing + 1))
+    return;
 
   log(LogLevel::warning, "snapshot", "{}: the snapshot of batch {} was deleted; taking a new one", env_.config.data,
       missing);

@@ -244,7 +244,8 @@ void add_handler_samples(const Application& application, LocalReplica& replica, 
   };
   const auto sum = [&](std::size_t i, const auto& value_of) {
     const Application::Dispatch& dispatch = application.dispatch(handlers[i].type->id, handlers[i].message_type);
-    return sum_over_executors(replica.execution(), [&](ActorMetrics& metrics) { return value_of(metrics.of(dispatch)); });
+    return sum_over_executors(replica.execution(),
+                              [&](ActorMetrics& metrics) { return value_of(metrics.of(dispatch)); });
   };
   const auto invocations = [&](std::size_t i) {
     const std::size_t counter = handlers[i].kind == HandlerKind::outcome ? 1 : 0;

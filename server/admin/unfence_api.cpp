@@ -11,9 +11,9 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "cluster/recovery/epochs.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/bundle.hpp"
-#include "cluster/recovery/epochs.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/admin/operator_record.hpp"
 
@@ -203,8 +203,8 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
   } else if (step == "fence" && node.env.is_member() && !node.replica.is_log_only()) {
     node.log.replicator().order_fence(numbers["batch"]);
   } else if (step == "resume") {
-    LOCKSTEP_TRY(node.replica.order_unfence(range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume,
-                                          range, caller));
+    LOCKSTEP_TRY(node.replica.order_unfence(
+        range.exists() ? cluster::Fence::Next::propose : cluster::Fence::Next::resume, range, caller));
   } else if (step == "fetch") {
     LOCKSTEP_TRY(node.replica.order_unfence(cluster::Fence::Next::fetch, {}, caller));
   } else {

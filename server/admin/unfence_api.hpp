@@ -22,9 +22,9 @@
 #include <string>
 #include <vector>
 
+#include "cluster/recovery/unfence_plan.hpp"
 #include "journal/format/operator_name.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "cluster/recovery/unfence_plan.hpp"
 #include "server/recovery/dispute_replay.hpp"
 
 namespace lockstep {

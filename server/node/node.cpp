@@ -109,7 +109,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   if (recovered.replica == nullptr) env->read_cache->stop();
   std::unique_ptr<Node> node =
       LOCKSTEP_TRY(recovered.replica == nullptr ? open_repair_node(*env, std::move(recovered))
-                                              : open_serving_node(*env, std::move(recovered), *handover));
+                                                : open_serving_node(*env, std::move(recovered), *handover));
   directory->keep();
   node->environment_ = std::move(env);
   node->directory_ = std::move(directory);

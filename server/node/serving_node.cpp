@@ -15,10 +15,10 @@
 #include "base/connection_slots.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
+#include "cluster/recovery/divergence_monitor.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "protocols/http/json_payloads.hpp"
 #include "replay/core/release_executable.hpp"
-#include "cluster/recovery/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/diagnostics/trap_reporter.hpp"
 #include "runtime/io/sockets.hpp"
@@ -27,10 +27,10 @@
 #include "server/admin/health_monitor.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/config/client_ports.hpp"
-#include "server/recovery/bundle_saver.hpp"
 #include "server/node/node.hpp"
-#include "server/startup/commit_log.hpp"
+#include "server/recovery/bundle_saver.hpp"
 #include "server/recovery/node_recovery.hpp"
+#include "server/startup/commit_log.hpp"
 #include "server/startup/local_replica.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
@@ -502,7 +502,8 @@ void ServingNode::make_runners() {
   agents.storage = {&log_->sequencer(), &log_->replicator()};
   agents.monitors.push_back(&replica_->start_monitoring());
   if (replica_->has_state()) agents.monitors.push_back(&replica_->checkpoints());
-  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&replica_->execution().agent(i));
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    agents.executors.push_back(&replica_->execution().agent(i));
   agents.monitors.push_back(&health_);
   agents.monitors.push_back(upgrades_.get());
   agents.snapshots = replica_->snapshots();

@@ -14,8 +14,8 @@
 #include <thread>
 #include <utility>
 
-#include "replay/core/evidence.hpp"
 #include "cluster/recovery/divergence_monitor.hpp"
+#include "replay/core/evidence.hpp"
 #include "server/startup/local_replica.hpp"
 
 namespace lockstep {

@@ -11,6 +11,11 @@
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
+#include "cluster/log_entry.hpp"
+#include "cluster/recovery/start_plan.hpp"
+#include "cluster/recovery/start_steps.hpp"
+#include "cluster/snapshot/snapshot_manifest.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/repair/skips.hpp"
@@ -19,11 +24,6 @@
 #include "journal/write/append_record.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/release_executable.hpp"
-#include "cluster/log_entry.hpp"
-#include "cluster/recovery/start_plan.hpp"
-#include "cluster/recovery/start_steps.hpp"
-#include "cluster/snapshot/snapshot_manifest.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "runtime/storage/kept_objects.hpp"
 #include "server/recovery/unfence.hpp"
@@ -713,8 +713,9 @@ class Startup {
   /// Fails if the log has a committed upgrade, after which another release must run.
   Result<void> require_current_release(LocalReplica& replica) {
     const Genesis& genesis = preflight_->genesis;
-    const std::optional<Activation> upgrade =
-        replica.has_state() ? replica.activation() : LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis));
+    const std::optional<Activation> upgrade = replica.has_state()
+                                                  ? replica.activation()
+                                                  : LOCKSTEP_TRY(find_missed_upgrade(env_, member_->stored(), genesis));
     if (upgrade) return std::unexpected(releases_->leave(*upgrade, journal_->hard_state));
 
     LOCKSTEP_TRY(record_halt(replica, journal_->hard_state));

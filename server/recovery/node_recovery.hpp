@@ -27,9 +27,9 @@
 #include "journal/format/directory.hpp"
 #include "journal/write/recovery.hpp"
 #include "server/startup/cluster_services.hpp"
+#include "server/startup/local_replica.hpp"
 #include "server/startup/node_environment.hpp"
 #include "server/startup/release_switch.hpp"
-#include "server/startup/local_replica.hpp"
 
 namespace lockstep {
 

@@ -8,6 +8,7 @@
 
 #include "base/clock.hpp"
 #include "base/log.hpp"
+#include "cluster/recovery/start_steps.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
@@ -16,7 +17,6 @@
 #include "journal/write/append_record.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/replay.hpp"
-#include "cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"

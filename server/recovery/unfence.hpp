@@ -12,9 +12,9 @@
 #include <string>
 
 #include "base/error.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "journal/disk/disk.hpp"
 #include "replay/debugger/doubted_requests.hpp"
-#include "cluster/recovery/member_state.hpp"
 
 namespace lockstep::cluster {
 

@@ -15,10 +15,10 @@
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
 #include "cluster/consensus/raft_engine.hpp"
+#include "cluster/membership/membership_history.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/checks/libm_fingerprint.hpp"
-#include "cluster/membership/membership_history.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {

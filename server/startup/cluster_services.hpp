@@ -16,10 +16,10 @@
 #include <string_view>
 
 #include "base/error.hpp"
-#include "journal/write/recovery.hpp"
 #include "cluster/recovery/journal_repair.hpp"
 #include "cluster/replicator.hpp"
 #include "cluster/stored_log.hpp"
+#include "journal/write/recovery.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "server/config/config.hpp"
 

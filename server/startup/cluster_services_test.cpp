@@ -8,10 +8,10 @@
 #include <fstream>
 
 #include "base/testing/results.hpp"
+#include "cluster/log_entry.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "cluster/log_entry.hpp"
 
 namespace lockstep::cluster_services_test {
 

@@ -9,14 +9,14 @@
 #include <optional>
 #include <vector>
 
+#include "journal/write/recovery.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/sequencer/cluster_clock.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "server/host/directory_watcher.hpp"
-#include "journal/write/recovery.hpp"
 #include "server/startup/cluster_services.hpp"
-#include "server/startup/node_environment.hpp"
 #include "server/startup/local_replica.hpp"
+#include "server/startup/node_environment.hpp"
 
 namespace lockstep {
 

@@ -11,12 +11,12 @@
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/executor/diagnostics/actor_metrics.hpp"
 #include "runtime/storage/kept_objects.hpp"

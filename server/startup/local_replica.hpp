@@ -16,18 +16,18 @@
 #include <tuple>
 #include <vector>
 
+#include "cluster/recovery/member_state.hpp"
+#include "cluster/recovery/verdicts.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_start.hpp"
-#include "cluster/recovery/member_state.hpp"
-#include "cluster/recovery/verdicts.hpp"
+#include "runtime/apply/execution.hpp"
 #include "runtime/core/batch_timer.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/watchdog.hpp"
-#include "runtime/apply/execution.hpp"
 #include "runtime/executor/diagnostics/evidence_recorder.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"

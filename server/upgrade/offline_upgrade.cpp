@@ -7,6 +7,7 @@
 #include <ranges>
 
 #include "base/text.hpp"
+#include "cluster/transport/build_id.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/write/append_record.hpp"
 #include "replay/core/release_executable.hpp"
@@ -14,12 +15,11 @@
 #include "replay/core/replay.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "replay/debugger/migration_difference.hpp"
-#include "cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
-#include "server/startup/release_switch.hpp"
 #include "server/startup/local_replica.hpp"
+#include "server/startup/release_switch.hpp"
 
 namespace lockstep {
 namespace {

@@ -7,8 +7,8 @@
 #include "journal/write/append_record.hpp"
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
-#include "server/startup/release_switch.hpp"
 #include "server/recovery/unfence.hpp"
+#include "server/startup/release_switch.hpp"
 
 namespace lockstep::offline_upgrade_test {
 

@@ -8,12 +8,12 @@
 #include <utility>
 #include <vector>
 
-#include "journal/format/batch.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "cluster/log_entry.hpp"
 #include "cluster/recovery/batch_frames.hpp"
 #include "cluster/snapshot/snapshot_frames.hpp"
 #include "cluster/transport/peer_mesh.hpp"
+#include "journal/format/batch.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/testing/fake_network.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
 

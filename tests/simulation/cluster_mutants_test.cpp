@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Mutation tests: each injects a bug into a simulated cluster, which must then violate an expected invariant within a
-// bounded number of seeds. Select one bug with -sc=NAME. See cluster/consensus/mutants_test.cpp for scripted Raft cases.
+// bounded number of seeds. Select one bug with -sc=NAME. See cluster/consensus/mutants_test.cpp for scripted Raft
+// cases.
 #include <doctest/doctest.h>
 
 #include <algorithm>

@@ -6,11 +6,11 @@
 #include <utility>
 
 #include "bank.hpp"
+#include "cluster/stored_log.hpp"
 #include "journal/format/block.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/testing/segments.hpp"
-#include "cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
 

@@ -7,10 +7,10 @@
 #include <set>
 #include <vector>
 
-#include "journal/repair/skips.hpp"
-#include "journal/write/append_record.hpp"
 #include "cluster/recovery/member_state.hpp"
 #include "cluster/replicator.hpp"
+#include "journal/repair/skips.hpp"
+#include "journal/write/append_record.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"

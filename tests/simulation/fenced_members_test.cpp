@@ -7,10 +7,10 @@
 
 #include "bank.hpp"
 #include "base/testing/results.hpp"
-#include "journal/format/hard_state.hpp"
-#include "journal/read/reader.hpp"
 #include "cluster/recovery/member_state.hpp"
 #include "cluster/recovery/start_steps.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/read/reader.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "server/recovery/unfence.hpp"
 #include "server/upgrade/upgrade_agent.hpp"

@@ -5,13 +5,13 @@
 #include <vector>
 
 #include "base/audit.hpp"
-#include "journal/testing/memory_disk.hpp"
 #include "cluster/read_index.hpp"
 #include "cluster/recovery/checkpoint_agreement.hpp"
 #include "cluster/recovery/epochs.hpp"
 #include "cluster/recovery/judge.hpp"
 #include "cluster/recovery/unfence_plan.hpp"
 #include "cluster/stored_log.hpp"
+#include "journal/testing/memory_disk.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 

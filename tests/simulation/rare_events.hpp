@@ -9,8 +9,8 @@
 #include <memory>
 
 #include "cluster/consensus/testing/forwarding_engine.hpp"
-#include "journal/format/hard_state.hpp"
 #include "cluster/stored_log.hpp"
+#include "journal/format/hard_state.hpp"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {

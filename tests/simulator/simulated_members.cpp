@@ -7,6 +7,7 @@
 #include <map>
 #include <thread>
 
+#include "cluster/recovery/member_state.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
@@ -14,7 +15,6 @@
 #include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/core/releases.hpp"
-#include "cluster/recovery/member_state.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/crash_marker.hpp"

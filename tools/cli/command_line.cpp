@@ -18,6 +18,8 @@
 
 #include "base/child_process.hpp"
 #include "base/state_digest.hpp"
+#include "cluster/transport/build_id.hpp"
+#include "cluster/transport/peer_frames.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/application.hpp"
@@ -25,8 +27,6 @@
 #include "lockstep/run.hpp"
 #include "lockstep/version.hpp"
 #include "lockstep/wire.hpp"
-#include "cluster/transport/build_id.hpp"
-#include "cluster/transport/peer_frames.hpp"
 #include "runtime/executor/handlers/handler_environment.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/memory_monitor.hpp"

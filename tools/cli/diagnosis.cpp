@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "base/text.hpp"
+#include "cluster/recovery/member_state.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/invocation_id.hpp"
 #include "journal/format/snapshot_format.hpp"
@@ -21,7 +22,6 @@
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/data_directory.hpp"
-#include "cluster/recovery/member_state.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "runtime/crash/source_finder.hpp"

@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
 #include "cluster/recovery/start_plan.hpp"
+#include "journal/disk/disk.hpp"
 #include "tools/cli/cluster_status.hpp"
 
 namespace lockstep {

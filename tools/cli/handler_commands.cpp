@@ -16,12 +16,12 @@
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "cluster/recovery/start_steps.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
-#include "cluster/recovery/start_steps.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/skip_policy.hpp"
 #include "server/admin/admin_client.hpp"

@@ -49,11 +49,13 @@ void LeaderGate::update() {
   const consensus::Status& status = context_.engine.status();
   const char* const obstacle = find_obstacle();
   const bool may_sequence = obstacle == nullptr;
+
   Leadership& leadership = context_.leadership;
   const consensus::NodeId leader = leader_for_clients();
   if (leadership.leader.load(std::memory_order_relaxed) != leader)
     leadership.leader.store(leader, std::memory_order_relaxed);
   if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
+
   const std::uint64_t batch = context_.sequencer.end().index;
   LOCKSTEP_CROSS_CHECK(!may_sequence || batch >= status.last_index,
                        "a leader must have its whole log in the batch pool before it accepts requests");
@@ -63,6 +65,7 @@ void LeaderGate::update() {
   else
     log(level, "cluster", "this node stepped down in term {}, after batch {}, because {}", status.term, batch,
         obstacle);
+
   led_term_ = status.term;
   context_.sequencer.set_sequencing(may_sequence);
   ++changes_;
@@ -94,8 +97,10 @@ void LeaderGate::watch_clock(const Now& now) {
   } else if (has_time || context_.engine.status().role != consensus::Role::leader) {
     return;
   }
+
   clock_watch_.check(context_.engine.membership(), context_.engine.status().leader, context_.sequencer.end().time_ns);
   if (clock_watch_.has_time()) context_.writer.maintenance().set_boot_clock(context_.clock.boot_clock());
+
   const std::int64_t ahead_ns = clock_watch_.skew_ns();
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
@@ -107,6 +112,7 @@ void LeaderGate::watch_clock(const Now& now) {
     else
       log(LogLevel::info, "cluster", "this node's clock agrees with the majority again");
   }
+
   const consensus::Status& status = context_.engine.status();
   if (is_clock_off_ && status.role == consensus::Role::leader && status.transferring_to == 0) transfer_.request();
 }

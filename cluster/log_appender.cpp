@@ -108,6 +108,7 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
   // An append request only updates its stream, so it need not wait for anything but a vote or an install.
   const bool sends_at_once = actions_.empty() && !update.vote && !update.install;
   if (update.vote) actions_.emplace_back(VoteAction{*update.vote});
+
   for (consensus::Append& append : update.appends) {
     auto& action = std::get<AppendAction>(actions_.emplace_back(std::in_place_type<AppendAction>, std::move(append)));
     const consensus::Index first = action.append.first_index;
@@ -121,6 +122,7 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
       action.batches.assign(received.begin(), received.end());
     }
   }
+
   if (update.install) {
     // The snapshot replaces the log. An earlier append could wait for ever, because execution stops and frees no
     // buffer.
@@ -128,6 +130,7 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     kept_bytes_ = 0;
     actions_.emplace_back(InstallAction{*update.install});
   }
+
   for (consensus::Message& message : update.messages) {
     if (sends_at_once && std::holds_alternative<AppendRequest>(message.body)) {
       static_cast<void>(run(message));
@@ -250,6 +253,7 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
     return false;
   }
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;
+
   const JournalPosition target = position_following(first - 1);
   log(LogLevel::info, "cluster", "truncating uncommitted batches {} to {}, which conflict with the leader's log", first,
       writer.appended_index());
@@ -257,11 +261,13 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
     context_.state.fail_with(asked.error());
     return false;
   }
+
   repair_.note_truncation();
   context_.no_ops.truncate_after(target.index);
   if (!context_.no_ops.end()) context_.sequencer.rewind_to(target);
   LOCKSTEP_CROSS_CHECK(log_end().index == target.index && context_.sequencer.end().index == context_.pool.sealed(),
                        "the sequencer and the batch pool must end where the journal was truncated");
+
   submitted_ = std::min(target.index, submitted_);
   truncated_to_ = submitted_;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();

@@ -13,23 +13,27 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   measure();
   if (context_.pool.synced().load(std::memory_order_relaxed) != UINT64_MAX) watch_syncs();
   if (!unconfirmed_.empty()) confirm_follower();
+
   const consensus::Status& status = context_.engine.status();
   const bool is_due = context_.state.now_ms() >= next_report_ms_;
   const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
   const bool has_memory_changed = options_.is_memory_full() != own_.has(ProgressBody::is_memory_full);
   if (!is_due && !has_new_leader && !has_memory_changed && !has_new_report_ && status.settled == was_settled_) return 0;
+
   has_new_report_ = false;
   was_settled_ = status.settled;
   if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
     followed_term_ = status.term;
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
   }
+
   losses_.update();
   if (is_due) watch_followers();
   if (update_verdict(is_clock_off) || has_new_leader || is_due)
     for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
   watch_memory();
   if (!is_due) return 0;
+
   notice_pause();
   next_report_ms_ = context_.state.now_ms() + options_.election_ms / 4 + 1;
   losses_.store();

@@ -243,6 +243,7 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::fenced:
       divergence_.on_checkpoint(peer, kind, LOCKSTEP_TRY(read_checkpoint(body)));
       return {};
+
     case PeerFrameKind::clock:
       gate_.on_clock(peer, LOCKSTEP_TRY(read_clock(body)));
       return {};
@@ -252,6 +253,7 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::term_reply:
       gate_.on_term_reply(peer, LOCKSTEP_TRY(read_term(body)));
       return {};
+
     case PeerFrameKind::skip:
       verdicts_.on_skip(LOCKSTEP_TRY(read_skip(body)));
       return {};
@@ -261,6 +263,7 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::epoch:
       epochs_.on_report(peer, LOCKSTEP_TRY(read_epoch_report(body)));
       return {};
+
     case PeerFrameKind::progress:
       progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));
       return {};
@@ -273,6 +276,7 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::removed:
       roster_.on_removed(peer, LOCKSTEP_TRY(read_removed(body)).index);
       return {};
+
     case PeerFrameKind::snapshot_fetch:
       snapshots_.on_snapshot_fetch(peer, LOCKSTEP_TRY(read_snapshot_fetch(body)));
       return {};
@@ -281,12 +285,14 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
       snapshots_.on_snapshot_piece(piece, body.subspan(sizeof piece));
       return {};
     }
+
     case PeerFrameKind::batch_fetch:
       repair_.on_batch_fetch(peer, LOCKSTEP_TRY(read_batch_fetch(body)));
       return {};
     case PeerFrameKind::batch_piece:
       repair_.on_batch_piece(peer, LOCKSTEP_TRY(read_batch_piece(body)));
       return {};
+
     default: {
       Result<PeerMessage> message = read_message(peer, kind, body);
       return message ? on_message(*message) : std::unexpected(message.error());
@@ -380,6 +386,7 @@ inline std::uint64_t Replicator::timeout_ms() const {
   int moved = 0;
   const std::uint64_t committed = appender_.committed_here();
   context_.writer.set_commit_index(committed);
+
   const bool may_execute_more =
       committed > pool.committed().read() && divergence_.may_execute() && !upgrades_.is_copying();
   if (may_execute_more) {

@@ -54,6 +54,7 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, std::uint64_t value) {
     all.push_back({kind, name, help, static_cast<double>(value), {}});
   };
+
   for (const auto& [role, name] : roles)
     all.push_back({Sample::Kind::gauge,
                    "lockstep_cluster_role",
@@ -66,11 +67,13 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
   add(Sample::Kind::gauge, "lockstep_cluster_leader", "Node ID of the leader, or 0 if unknown.", status.leader);
   add(Sample::Kind::counter, "lockstep_cluster_leaders_total", "Leader changes seen by this member.",
       facts.leaders_total);
+
   add_log(status, all);
   add(Sample::Kind::gauge, "lockstep_cluster_voters", "Number of voting members.",
       static_cast<std::uint64_t>(std::ranges::count_if(
           facts.members, [](const MemberView& of) { return of.member.role == consensus::MemberRole::voter; })));
   add_others(facts, all);
+
   add(Sample::Kind::gauge, "lockstep_cluster_recovering",
       "1 if this member is new or lost log entries, and its voting is restricted until it catches up.",
       status.recovering);

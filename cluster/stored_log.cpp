@@ -103,10 +103,12 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     log.state.entries = std::move(saved);
     from_index = first;
   }
+
   log.state.vote = vote_of(hard_state);
   if (hard_state.recovery_state != RecoveryState::normal)
     log.state.recovery_target_index = hard_state.recovery_target_index;
   log.state.lost_unsynced = hard_state.recovery_state == RecoveryState::lost_unsynced;
+
   auto base = LOCKSTEP_TRY(find_base(directory, hard_state, snapshot));
   log.state.first_index = base.index + 1;
   if (from_index > log.state.first_index) {
@@ -116,6 +118,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     base = LOCKSTEP_TRY(mark_of(*newest));
     log.state.first_index = from_index;
   }
+
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index + log.state.entries.size()));
   // A batch that has run is committed, so the replay at startup can check every recorded hash.
   const auto hashed = LOCKSTEP_TRY(last_hash_entry(disk, directory, hard_state.cluster_id, hard_state.replica_id, 0));
@@ -126,12 +129,14 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     if (hashed && hashed->chain == batch->header->chain) log.commit_index = hashed->index;
     if (is_only(*batch, RecordKind::activate)) log.activations.push_back(batch->header->index);
   }
+
   // A new cluster starts in term 1 without storing that term, so a non-empty log implies a term of at least 1.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
   const consensus::Index last = log.state.first_index - 1 + log.state.entries.size();
   log.commit_index =
       std::min<std::uint64_t>(std::max({log.commit_index, reader.commit_index(), hard_state.activation_index}), last);
   if (!snapshot) return log;
+
   const SnapshotManifest& manifest = *snapshot;
   if (last < manifest.index)
     return fail(ErrorCode::corrupt, fmt::format("{}: the journal ends at batch {}, before the snapshot of batch {}",

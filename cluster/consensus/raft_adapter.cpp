@@ -65,15 +65,18 @@ Result<void> RaftAdapter::start(const StoredState& state, Update& update) {
   recovery_target_term_ =
       recovery_target_index_ == unknown_recovery_target ? std::numeric_limits<Term>::max() : state.vote.term;
   if (recovery_target_index_ != 0) raft_set_pre_vote(&raft_, true);
+
   snapshot_ = state.snapshot;
   log_.reset(state.first_index);
   log_.replace_from(state.first_index, state.entries);
+
   raft_snapshot_metadata metadata{};
   if (snapshot_) {
     const SnapshotMark& mark = snapshot_->mark;
     metadata = {mark.index, mark.term, to_raft(mark.membership), mark.membership_index};
     commit_index_ = mark.index;
   }
+
   RaftEntries entries(state.entries);
   raft_event event{};
   event.type = RAFT_START;
@@ -83,6 +86,7 @@ Result<void> RaftAdapter::start(const StoredState& state, Update& update) {
   event.start.start_index = state.first_index;
   event.start.entries = entries.data();
   event.start.n_entries = entries.size();
+
   const auto started = step(event, "cannot load Raft state", update);
   if (!started) entries.release_all();  // On failure, libraft has already freed the entries.
   return started;
@@ -415,6 +419,7 @@ void RaftAdapter::report_messages(const raft_event& cause, const raft_update& ou
       update.messages.push_back({message.server_id, VoteReply{vote.term, vote.vote_granted, vote.pre_vote}});
       return;
     }
+
     case RAFT_APPEND_ENTRIES: {
       const raft_append_entries& append = message.append_entries;
       AppendRequest request{append.term, append.prev_log_index, append.prev_log_term, append.leader_commit, {}};
@@ -429,6 +434,7 @@ void RaftAdapter::report_messages(const raft_event& cause, const raft_update& ou
       update.messages.push_back({message.server_id, AppendReply{result.term, result.rejected, result.last_log_index}});
       return;
     }
+
     case RAFT_INSTALL_SNAPSHOT: {
       const raft_install_snapshot& install = message.install_snapshot;
       LOCKSTEP_ASSERT(
@@ -438,6 +444,7 @@ void RaftAdapter::report_messages(const raft_event& cause, const raft_update& ou
       update.messages.push_back({message.server_id, InstallRequest{install.term, *snapshot_}});
       return;
     }
+
     case RAFT_TIMEOUT_NOW: {
       const raft_timeout_now& now = message.timeout_now;
       update.messages.push_back({message.server_id, ElectNow{now.term, now.last_log_index, now.last_log_term}});

@@ -85,9 +85,11 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
   const auto bad = [](std::string_view what) {
     return fail(ErrorCode::corrupt, fmt::format("cannot load Raft state: {}", what));
   };
+
   const Index snapshot_index = state.snapshot ? state.snapshot->mark.index : 0;
   if (state.first_index == 0 || state.first_index > snapshot_index + 1)
     return bad("there is a gap between the snapshot and the first log entry");
+
   if (state.snapshot) {
     const SnapshotMark& mark = state.snapshot->mark;
     if (mark.index == 0 || mark.term == 0 || mark.term > state.vote.term || mark.membership_index == 0 ||
@@ -101,6 +103,7 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
   } else if (!state.entries.empty() && state.entries.front().kind != EntryKind::membership) {
     return bad("there is no snapshot and the first log entry is not a membership entry");
   }
+
   Term term = 1;
   for (const Entry& entry : state.entries) {
     if (entry.term < term || entry.term > state.vote.term) return bad("an entry's term is out of order");
@@ -114,9 +117,11 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
 Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_TRY(check_stored(state));
+
   Membership newest = state.snapshot ? state.snapshot->mark.membership : Membership{};
   for (const Entry& entry : state.entries)
     if (entry.kind == EntryKind::membership) newest = entry.membership;
+
   if (is_sole_voter(newest)) {
     if (state.lost_unsynced) {
       state.recovery_target_index = 0;
@@ -130,11 +135,13 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
       return fail(ErrorCode::ambiguous,
                   "cannot load Raft state: acknowledged batches may be missing and there is no other voter to recover "
                   "them from");
+
     if (options_.rules.sole_voter_new_term) {
       state.vote = {state.vote.term + 1, 0};
       update.vote = state.vote;
     }
   }
+
   if (state.snapshot) restore_applied(state.snapshot->mark);
   LOCKSTEP_TRY(raft_.start(state, update));
   return finish(update);
@@ -205,6 +212,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   };
   if (!raft_.leads()) return reject(ErrorCode::busy, "this node is not the leader");
   if (const auto fault = fault_of(next); !fault.empty()) return reject(ErrorCode::usage, fault);
+
   const Member* promoted = nullptr;
   std::size_t differences = 0;
   for (const Member& member : next) {
@@ -217,6 +225,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   }
   for (const Member& member : raft_.membership())
     if (find_member(next, member.id) == nullptr) ++differences;
+
   if (differences > 1 || next == raft_.membership())
     return reject(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
   // A sole voter commits its whole log at startup. That is safe only if the voter has appended this entry itself.

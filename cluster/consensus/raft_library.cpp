@@ -82,6 +82,7 @@ Entry from_raft(const raft_entry& entry) {
 
 RaftEntries::RaftEntries(std::span<const Entry> entries) : size_(static_cast<unsigned>(entries.size())) {
   if (entries.empty()) return;
+
   std::vector<EncodedMembership> memberships;
   std::size_t bytes = 0;
   for (const Entry& entry : entries) {
@@ -90,8 +91,10 @@ RaftEntries::RaftEntries(std::span<const Entry> entries) : size_(static_cast<uns
              : entry.kind == EntryKind::no_op ? no_op_bytes
                                               : memberships.back().bytes().len;
   }
+
   array_ = static_cast<raft_entry*>(allocate(entries.size() * sizeof(raft_entry)));
   contents_ = allocate(bytes);
+
   auto* at = static_cast<std::byte*>(contents_);
   auto membership = memberships.begin();
   for (std::size_t i = 0; i < entries.size(); ++i) {

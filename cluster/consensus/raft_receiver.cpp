@@ -195,9 +195,11 @@ Result<void> RaftReceiver::on(NodeId peer, AppendRequest& request, Update& updat
     return {};
   }
   if (request.term == raft_.term() && raft_.leads()) return raft_.stop("detected two leaders in one term");
+
   leader_contact_ms_ = raft_.now_ms();
   if (options_.rules.anchor_at_snapshot) anchor_at_snapshot(request);
   ack_committed_prefix(peer, request, update);
+
   Index previous_index = request.previous_index;
   Term previous_term = request.previous_term;
   std::span<const Entry> rest = request.entries;
@@ -208,10 +210,12 @@ Result<void> RaftReceiver::on(NodeId peer, AppendRequest& request, Update& updat
                                      [](const Entry& entry) { return entry.kind == EntryKind::membership; });
       count = static_cast<std::size_t>(next - rest.begin());
     }
+
     if (!rest.empty() && rest.front().kind == EntryKind::membership)
       LOCKSTEP_TRY(settle_earlier_change(previous_index, previous_term, update));
     LOCKSTEP_TRY(deliver_entries(peer, request, previous_index, previous_term, rest.first(count), update));
     if (count == rest.size()) break;
+
     previous_index += count;
     previous_term = rest[count - 1].term;
     rest = rest.subspan(count);

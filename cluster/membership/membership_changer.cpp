@@ -174,8 +174,10 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
                   "node {} is not the leader; send the request to the admin address of node {} (peer address {})",
                   self_, leader->id, leader->address));
   }
+
   term_ = status.term;
   if (request_.kind == Kind::transfer) return try_transfer(engine, log, request_.node);
+
   const auto members = plan_change(engine.membership(), request_);
   if (!members) return complete(Outcome::rejected, members.error().message);
   is_no_op_ = *members == engine.membership();
@@ -185,6 +187,7 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
     since_ms_ = now_ms_;
     return;
   }
+
   if (request_.kind == Kind::remove && request_.node == self_) return try_transfer(engine, log, 0);
   const auto made = log.change_members(*members, request_.ordered_by);
   if (made && *made) {
@@ -193,6 +196,7 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
     since_ms_ = now_ms_;
     return;
   }
+
   const bool is_final = !made && made.error().code != ErrorCode::busy;
   if (!is_final && !has_waited(options_.retry_timeout_ms)) return;
   complete(Outcome::rejected,
@@ -236,6 +240,7 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
                                                                                                    : Outcome::unknown,
                       status.leader == 0 ? "this node stepped down, but no new leader is known yet"
                                          : fmt::format("node {} is the leader", status.leader));
+
     {
       const std::lock_guard lock(mutex_);
       reply_.leader = status.leader;
@@ -243,6 +248,7 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
     return complete(Outcome::not_leader,
                     fmt::format("node {} transferred leadership; send the request to node {}", self_, status.leader));
   }
+
   if (status.term == term_ && status.transferring_to != 0) return;
   // The transfer failed, so try again. An attempt expires after one election timeout, which may be too short for a slow
   // disk to persist a vote.

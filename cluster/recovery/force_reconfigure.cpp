@@ -72,6 +72,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
                                            std::vector<Finding>* findings) {
   const std::string& directory = request.directory;
   if (!request.address.empty()) LOCKSTEP_TRY(parse_member_address(request.address));
+
   // Finish any pending snapshot install first. Otherwise the next startup would undo the reconfiguration.
   LOCKSTEP_TRY(apply_pending_install(disk, directory));
   auto recovered = recover(disk,
@@ -81,6 +82,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
                             .before_changes = [&](bool) { return check_member(disk, request); }},
                            findings);
   if (!recovered) return std::unexpected(recovered.error());
+
   HardState state = recovered->hard_state.value();
   const auto log = LOCKSTEP_TRY(read_log(disk, directory, state));
   const MembershipHistory history(log.state);
@@ -96,9 +98,11 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};
   for (const consensus::Member& member : history.newest()->membership)
     if (member.id != self) reconfigured.left_out.push_back(member.id);
+
   // The other members may have released results of any batch, and the indexes after this log will be used again.
   LOCKSTEP_TRY(CrashFile::remove(disk, directory));
   LOCKSTEP_TRY(remove_foreign_skips(disk, directory));
+
   // Use a new term, so that entries on the lost members cannot be mistaken for entries of this log.
   state.term = log.state.vote.term + 1;
   state.voted_for = stored_vote(self);
@@ -106,6 +110,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   state.recovery_target_index = 0;
   state.witness_id = 0;
   LOCKSTEP_TRY(recovered->hard_state.store(state));
+
   const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
                                                 encode({reconfigured.member}), 0, schema, {}, state.term));
   reconfigured.batch = batch.index;

@@ -142,9 +142,11 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   const bool has_end = gaps_.front().chain.has_value();
   const bool reaches_end =
       has_end && !reply.batches.empty() && reply.batches.back().batch.header->chain == *gaps_.front().chain;
+
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
+
     // Decide whether to trust the batch. A sender with a corrupt journal may still serve batches that Raft truncated.
     // * A committed batch is trusted if the sender's journal is intact. It is also trusted if we know the chain hash
     //   that the missing range must end with, because that hash will verify it.
@@ -159,11 +161,13 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
         rewind_to_committed();
       return;
     }
+
     gathered_.push_back(
         {*batch.header, {batch.payload.begin(), batch.payload.end()}, given.term, is_intact && is_committed});
     gathered_bytes_ += least_bytes_of(batch.payload.size(), state());
     position_ = position_after(*batch.header);
   }
+
   if (!reply.batches.empty()) {
     tried_peers_.clear();
     pruned_peers_ = 0;
@@ -195,11 +199,13 @@ void JournalRepair::fill() {
   consensus::Term newest = 0;
   for (const Gathered& each : gathered_) newest = std::max(newest, each.term);
   if (!note_term(newest)) return;
+
   Gap& gap = gaps_.front();
   std::vector<StoredBatch> batches;
   batches.reserve(gathered_.size());
   for (const Gathered& each : gathered_)
     batches.push_back({{&each.header, each.payload}, each.term, each.is_committed});
+
   repair_source_.forget();
   Gap to_fill = gap;
   if (up_to_snapshot_) to_fill.chain.reset();  // The journal has no block after this gap to check the hash against.
@@ -208,6 +214,7 @@ void JournalRepair::fill() {
   if (!filled) return fail_with(filled.error());
   log(LogLevel::info, "cluster", "rewrote {}/{} with {} batches from peers", recovered_.directory,
       segment_name(gap.segment_id), *filled);
+
   if (*filled == gathered_.size() && is_filled()) {
     if (!gap.chain) end_ = position_;
     if (up_to_snapshot_) {
@@ -217,6 +224,7 @@ void JournalRepair::fill() {
       gaps_.pop_front();
     return begin_gap();
   }
+
   // The fetched batches that did not fit in this segment file go into the next one.
   if (*filled == 0 && gap.segment_id > state().newest_segment_id)
     return fall_back("the missing batches do not fit in the existing segments");
@@ -378,6 +386,7 @@ void JournalRepair::send_request() {
   // index (leader_status_).
   const auto fetching = fetch_.progress();
   if (strategy_ == Strategy::install && leader_status_ && fetching && peers_.is_connected(fetching->peer)) return;
+
   if (asked_ != 0) {
     if (peers_.is_receiving(asked_, PeerFrameKind::batch_piece)) asked_ns_ = now_ns_;
     if (peers_.is_connected(asked_) && now_ns_ < asked_ns_ + retry_ns) return;
@@ -385,6 +394,7 @@ void JournalRepair::send_request() {
     asked_ = 0;
   }
   if (now_ns_ < backoff_until_ns_) return;
+
   const std::vector<consensus::NodeId> connected = peers_.connected();
   const auto next =
       std::ranges::find_if(connected, [&](consensus::NodeId node) { return !tried_peers_.contains(node); });
@@ -396,6 +406,7 @@ void JournalRepair::send_request() {
     backoff_until_ns_ = now_ns_ + backoff_ns;
     return wait(connected.empty());
   }
+
   BatchFetch wanted{.first = position_.index + 1, .last = needs_batches() ? gaps_.front().last_index : 0};
   if (strategy_ == Strategy::install && leader_status_) wanted.flags = batch_fetch_snapshot;
   if (needs_batches() && gaps_.front().chain) wanted.flags = batch_fetch_proven;

@@ -76,6 +76,7 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
   if ((wanted.flags & batch_fetch_checkpoint) != 0)
     return snapshots_.request_checkpoint((wanted.flags & batch_fetch_save) != 0);
   if ((wanted.flags & batch_fetch_state) != 0) return snapshots_.offer_state_to(peer, wanted.first);
+
   const consensus::Status& status = context_.engine.status();
   // Serve only durable batches, and report how many of them are committed. Take the commit index from the batch pool,
   // because the Raft engine forgets its own on restart.
@@ -86,6 +87,7 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
     local_status.term = status.term;
     local_status.last_index = status.last_index;
   }
+
   struct Reply {
     std::string body;
     Result<void> taken;
@@ -99,6 +101,7 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
     if (!reply->taken) note_read_error(reply->taken.error());
     context_.peers.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(reply->body)));
   };
+
   if (wanted.last < wanted.first)
     read(), send();  // The peer wants only the status.
   else if (context_.may_read_for_peer())
@@ -185,13 +188,16 @@ void RepairResponder::finish_verification_step() {
 void RepairResponder::reopen_if_corrupt() {
   if (!is_corrupt_ || context_.state.now_ms() < next_corruption_check_ms_) return;
   next_corruption_check_ms_ = context_.state.now_ms() + corruption_check_interval_ms;
+
   const consensus::Status& status = context_.engine.status();
   if (status.role == consensus::Role::leader) {
     if (std::ranges::count(context_.engine.membership(), consensus::MemberRole::voter, &consensus::Member::role) > 1)
       return transfer_.request();
     return postpone("cannot repair the journal without another voter to lead; add one with 'lockstep cluster add'");
   }
+
   if (status.leader == 0 || status.recovering || is_scanning_) return;
+
   is_scanning_ = true;
   const auto is_intact = std::make_shared<bool>();
   context_.writer.run_in_background(

@@ -170,6 +170,7 @@ CrashReport Verdicts::own_report() const {
   const std::optional<Crash>& crash = options_.crash;
   report.crashed_batch = crash ? crash->invocation.id.batch : wait_.ordered_skip.batch;
   report.has_crashed_twice = crash && crash->halts();
+
   if (wait_.ordered_skip.is_valid()) {
     report.proposal = {wait_.ordered_skip, wait_.ordered_chain};
     // A leader may have replaced the batches that the operator has seen.

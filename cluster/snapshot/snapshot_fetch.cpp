@@ -104,6 +104,7 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
     return 1;
   }
   if (!offer_ || stage_ == Stage::whole || is_verifying_) return 0;
+
   if (stage_ == Stage::idle) {
     begin();
   } else if (written_ == offer_->manifest.file_bytes) {

@@ -27,8 +27,10 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
   if (control_ == nullptr) return 0;
   reserve_snapshot_space(writer_, *control_);
   writer_.maintenance().set_backup_index(control_->backup_index.load(std::memory_order_relaxed));
+
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return force_snapshot();
+
   if (is_pruning_) {
     // The snapshot from which the old segments start must outlive them.
     if (writer_.maintenance().is_pruning()) return 0;
@@ -36,18 +38,21 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
     control_->stored.publish(published);
     return 1;
   }
+
   if (storing_) {
     const HardState& state = writer_.hard_state();
     if (state.snapshot_index != published || state.previous_snapshot_index != control_->mark.previous_index) return 0;
     LOCKSTEP_TRY(finish(update));
     return 1;
   }
+
   const consensus::Engine& engine = context_.engine;
   if (engine.status().applied_index < published || agreed < published) return 0;
   // The engine of a standalone node does not keep its entries until the next snapshot.
   auto mark = context_.is_standalone ? consensus::SnapshotMark{published, engine.status().term, 1, engine.membership()}
                                      : engine.mark(published);
   if (!mark) return 0;  // The snapshot's last entry is not yet durable or applied; retry later.
+
   KeptSnapshots named = control_->mark;
   named.term = mark->term;
   if (!context_.is_standalone) named.newest = base_of(*mark);
@@ -59,6 +64,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
                                                "state; use fewer members or shorter addresses",
                                                named.base.index, log_base_members_bytes));
   }
+
   writer_.maintenance().request_snapshot_mark(named);
   storing_ = std::move(*mark);
   return 1;

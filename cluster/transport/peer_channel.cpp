@@ -135,12 +135,14 @@ void PeerChannel::take_hello(std::span<const std::byte> body) {
   PeerHello hello;
   std::memcpy(static_cast<void*>(&hello), body.data(), std::min(body.size(), sizeof hello));
   if (body.size() < sizeof hello && hello.version == peer_version) return fail_with("hello frame is too short");
+
   const PeerHello& own = hello_;
   if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id)
     return fail_with("peer belongs to another cluster");
   if (hello.version != peer_version)
     return fail_with(
         fmt::format("peer uses protocol version {}, but this node uses version {}", hello.version, peer_version));
+
   const auto is_one_of = [&](const std::vector<consensus::NodeId>& nodes) {
     return std::ranges::contains(nodes, hello.node);
   };
@@ -152,6 +154,7 @@ void PeerChannel::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep "
                     "cluster remove', start it with [cluster] join = true and add it again",
                     hello.node));
+
   const bool same_program = hello.frozen_batch == own.frozen_batch && !has_conflicting_program(hello);
   if (has_conflicting_program(hello) && self_.manifest == nullptr)
     return fail_with(fmt::format("node {} runs another program; use the same executable on all members", hello.node));
@@ -163,6 +166,7 @@ void PeerChannel::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} has another hash secret, so its data belongs to another cluster with the same name; check "
                     "its data directory",
                     hello.node));
+
   if (same_program && hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
         fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "
@@ -176,6 +180,7 @@ void PeerChannel::take_hello(std::span<const std::byte> body) {
   if (hello.durability != own.durability)
     return fail_with(
         fmt::format("node {} has another [node] durability than this node; use the same on all members", hello.node));
+
   peer_ = hello;
   stage_ = Stage::proof;
   if (side_ == PeerSide::dialer)

@@ -255,12 +255,14 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
         return PeerMessage{
             {peer, VoteReply{vote->term, vote->granted != 0, vote->pre_vote != 0, vote->needs_unanimity != 0}}, {}};
       return bad("malformed vote_reply");
+
     case PeerFrameKind::append_request:
       return read_append(peer, body);
     case PeerFrameKind::append_reply: {
       const AppendReply reply = LOCKSTEP_TRY(read_append_reply(body));
       return PeerMessage{{peer, reply}, {}};
     }
+
     case PeerFrameKind::elect_now:
       if (const auto now = read_body<ElectNowBody>(body))
         return PeerMessage{{peer, ElectNow{now->term, now->last_index, now->last_term}}, {}};
@@ -269,6 +271,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
       auto request = LOCKSTEP_TRY(read_install_request(body));
       return PeerMessage{{peer, std::move(request)}, {}};
     }
+
     case PeerFrameKind::hello:
     case PeerFrameKind::proof:
     case PeerFrameKind::manifest:

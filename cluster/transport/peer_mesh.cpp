@@ -85,6 +85,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
     self_.members.push_back(address.node);
     if (address.is_voter) self_.voters.push_back(address.node);
   }
+
   for (Peer& peer : peers_) {
     const auto still = std::ranges::find(peers, peer.address.node, &PeerAddress::node);
     if (still != peers.end() && (peer.is_non_member || still->at.text() == peer.address.at.text())) continue;
@@ -97,6 +98,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
       drop(*peer.connection, "");
     }
   }
+
   std::vector<Peer> made;
   for (PeerAddress& address : peers) {
     Peer* const known = find_node(address.node);

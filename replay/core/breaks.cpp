@@ -60,6 +60,7 @@ Result<std::vector<KnownBreak>> find_breaks(const DataDirectory& directory, std:
     std::ranges::for_each(earlier, add);
     return {};
   };
+
   std::uint64_t previous_snapshot = directory.oldest_batch();
   for (const auto& [batch, last_break] : directory.snapshot_breaks()) {
     LOCKSTEP_TRY(add_with_earlier(last_break, previous_snapshot));

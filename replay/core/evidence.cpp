@@ -70,6 +70,7 @@ bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit) {
     if (part.kind() == EvidencePart::Kind::write)
       visit(part.offset(), part.data().data(), part.data().subspan(part.data().size() / 2));
     if (part.kind() != EvidencePart::Kind::step) continue;
+
     const std::uint64_t struct_bytes = part.offset();
     const std::span<const std::byte> data = part.data().subspan(unused_step_bytes);
     const auto entry_at = [&](std::size_t at) { return *reinterpret_cast<const UndoLog::Entry*>(&data[at]); };
@@ -80,6 +81,7 @@ bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit) {
       old_bytes += sizeof(UndoLog::Entry) + entry_at(old_bytes).length;
     }
     if (new_bytes % 16 != 0 || old_bytes + new_bytes != data.size()) return false;
+
     std::span<const std::byte> now = data.subspan(old_bytes);
     const auto visit_next = [&](std::uint64_t offset, std::size_t old_at, std::size_t bytes) {
       visit(offset, data.data() + old_at, now.first(bytes));

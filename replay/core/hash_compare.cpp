@@ -188,6 +188,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
       verdict.reason = fmt::format("{}: {}", source.name, source.error->message);
     }
   }
+
   const auto another = std::ranges::find_if(
       sources, [](const HashSource& source) { return source.error && source.error->code == ErrorCode::incompatible; });
   if (another != sources.end()) {
@@ -200,6 +201,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
     verdict.reason = std::move(why);
     return verdict;
   }
+
   if (sources.size() < 2 && verdict.reason.empty()) verdict.reason = "fewer than two sources have a checkpoint";
   if (replying == 0) return verdict;
 
@@ -213,6 +215,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
     verdict.reason = "the sources have no checkpoint in common; to force one, run `cluster snapshot` on the leader";
     return verdict;
   }
+
   if (!common.empty()) verdict.batch = at_batch.value_or(common.back());
   for (std::size_t i = 0; i < sources.size(); ++i)
     if (const Checkpoint* checkpoint = sources[i].error ? nullptr : find_checkpoint(sources[i], verdict.batch))
@@ -234,6 +237,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
     verdict.first_different_batch = unmatched;
     return verdict;
   }
+
   for (const HashSource& source : sources)
     if (verdict.reason.empty() && !at_batch) verdict.reason = source.lost;
   verdict.kind = verdict.reason.empty() ? HashVerdict::Kind::equal : HashVerdict::Kind::incomplete;

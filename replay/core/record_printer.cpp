@@ -140,6 +140,7 @@ nlohmann::json control_fields(const RecordView& record) {
     const auto genesis = decode_genesis(payload);
     if (genesis) return genesis_fields(*genesis);
   }
+
   if (kind == RecordKind::session_open && verify<control::SessionOpen>(payload)) {  // Never print the session secret.
     const bool resumes = !record.header->requester.is_none();
     return {{"session", resumes ? record.header->requester.session() : record.header->seq}, {"resumes", resumes}};
@@ -150,12 +151,14 @@ nlohmann::json control_fields(const RecordView& record) {
             {"reason", control::EnumNameCloseReason(close.reason())},
             {"last_activity_ns", close.last_activity_ns()}};
   }
+
   if (kind == RecordKind::membership && verify<control::Membership>(payload))
     return membership_fields(decode<control::Membership>(payload.data()));
   if (kind == RecordKind::resolve && verify<control::Resolve>(payload)) {
     const auto& resolve = decode<control::Resolve>(payload.data());
     return {{"call", resolve.call()}, {"resolution", control::EnumNameResolution(resolve.resolution())}};
   }
+
   if (kind == RecordKind::batch_limits) {
     nlohmann::json handlers = nlohmann::json::array();
     std::vector<HandlerBan> bans;
@@ -168,6 +171,7 @@ nlohmann::json control_fields(const RecordView& record) {
                           {"kinds", ban.kinds}});
     return {{"handlers", handlers}};
   }
+
   if (const auto found = break_in(record); found && kind != RecordKind::skip) return *found;
   if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
@@ -178,6 +182,7 @@ nlohmann::json control_fields(const RecordView& record) {
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact ||
       kind == RecordKind::retry)
     return nlohmann::json::object();
+
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
     return {{"term", term}};
@@ -185,6 +190,7 @@ nlohmann::json control_fields(const RecordView& record) {
   if (kind == RecordKind::freeze || kind == RecordKind::activate || kind == RecordKind::abandon) {
     if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
   }
+
   if (const auto skip = skipped_by(record)) {
     nlohmann::json fields{{"invocation", skip->invocation.text()}};
     if (!skip->has_only_id()) fields.update({{"last_batch", skip->last_batch}, {"effect", effect_of(*skip)}});
@@ -276,6 +282,7 @@ Result<void> RecordPrinter::check_filter() const {
     if (!field_names_.contains(name))
       return fail(ErrorCode::usage, fmt::format("no message in this journal has a field '{}'; similar fields: {}", name,
                                                 similar_names(name, {field_names_.begin(), field_names_.end()})));
+
   std::map<std::string, std::string> types = types_;
   for (const RecordKind kind :
        {RecordKind::genesis,      RecordKind::session_open, RecordKind::session_close, RecordKind::skip,
@@ -284,6 +291,7 @@ Result<void> RecordPrinter::check_filter() const {
         RecordKind::batch_limits, RecordKind::unban,        RecordKind::history_break, RecordKind::block,
         RecordKind::unblock,      RecordKind::compact,      RecordKind::dismiss,       RecordKind::retry})
     types[kind_name(kind)] = "";
+
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {
     names.push_back(name);
@@ -291,6 +299,7 @@ Result<void> RecordPrinter::check_filter() const {
     if (reason.empty()) return {};
     reasons.push_back(fmt::format("{} {}", name, reason));
   }
+
   if (reasons.empty())
     return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", filter_.type,
                                               similar_names(filter_.type, names)));
@@ -341,6 +350,7 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const std::string body = decoded ? *decoded : json_text(decoded.error().message);
   const OperatorName ordered_by = operator_of(record);
   const Principal principal = ordered_by.exists() ? anonymous : record.prefix().principal;
+
   if (json_) {
     using nlohmann::json;
     fmt::print("{}\n",

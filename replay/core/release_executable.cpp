@@ -23,17 +23,20 @@ Result<void> require_trusted(const std::string& directory, const std::string& pa
   const auto reject = [&](const std::string& why) {
     return fail(ErrorCode::usage, fmt::format("cannot execute {}: {}", path, why));
   };
+
   struct stat file{}, parent{};
   if (::fstat(descriptor, &file) != 0 || ::stat(directory.c_str(), &parent) != 0) return reject(errno_text(errno));
   if ((file.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
   if (file.st_uid != 0 && file.st_uid != ::geteuid() && file.st_uid != parent.st_uid)
     return reject("its owner is not root, this user or the owner of its directory; run `chown` on it");
+
   // The second path differs if the entry is a symbolic link.
   for (const std::string& start : {directory + "/.", path}) {
     std::error_code error;
     std::filesystem::path at = std::filesystem::canonical(start, error);
     if (error) return reject(error.message());
     if (start == path) at = at.parent_path();
+
     // The sticky bit, as on /tmp, protects existing entries, but lets anyone add the next release.
     for (bool is_first = true;; at = at.parent_path(), is_first = false) {
       const uid_t child_owner = parent.st_uid;

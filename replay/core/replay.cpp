@@ -161,6 +161,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   ReplayResult run;
   Feed feed(reader, execution.pool(), options);
   ExecutorThreads executor_threads(execution, clock, options.own_threads);
+
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
     if (options.is_done && options.is_done()) feed.stop();
     const auto fed = LOCKSTEP_TRY(feed.poll_once(options.is_done ? 1 : 8));
@@ -171,10 +172,12 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
     for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   }
+
   executor_threads.stop();
   for (const auto& executor : execution.all_executors()) executor->router().release_replies();
   for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));
+
   run.last = feed.last();
   run.activation = feed.activation();
   run.record_bytes = feed.record_bytes();
@@ -182,6 +185,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
     run.end = position_after(run.last);
     run.final_state = execution.end(run.last);
   }
+
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     run.handlers += execution.executor(i).handlers_run();
     run.traps += execution.traps(i).total();

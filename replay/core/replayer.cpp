@@ -179,9 +179,11 @@ Result<void> Replayer::load(std::uint64_t batch) {
   if (options_.migrates) LOCKSTEP_TRY(migrate(from));
   genesis_ = *from.genesis;
   LOCKSTEP_TRY(check_application(application_, genesis_, disk, path));
+
   read_ = from.position;
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
+
   // Avoid scanning the whole journal for skip records if possible. A
   // standalone node has a `skip-*` file or a flag in its hard state for each, if that hard state is as new as the
   // journal.
@@ -189,6 +191,7 @@ Result<void> Replayer::load(std::uint64_t batch) {
   const bool is_current =
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   skips_ = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current)).all;
+
   if (from.snapshot && !options_.migrates) hashes_ = checkpoint_of(from.snapshot->header());
   std::vector<std::uint64_t> loads;
   if (options_.own_threads) loads = from.shard_loads(CrashMarkers::read_shard_loads(disk, path, genesis_.shards));
@@ -201,6 +204,7 @@ Result<void> Replayer::load(std::uint64_t batch) {
   if (!restored && restored.error().code == ErrorCode::corrupt && actor_reading() == ActorReading::defer)
     restored_ = restored;
   LOCKSTEP_TRY(restored);
+
   if (options_.migrates) return {};
   LOCKSTEP_TRY(open_hash_log());
   if (!from.snapshot) return {};
@@ -279,6 +283,7 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
   LOCKSTEP_TRY(load_status());
   if (batch <= position_.completed_batch()) return {};
   for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).get().pause_after(0, {});
+
   ReplaySettings settings;
   settings.own_threads = options_.own_threads;
   settings.from = read_;
@@ -293,6 +298,7 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
     if (options_.on_progress) options_.on_progress(seq);
     return !has_damaged_actor();
   };
+
   SystemClock clock;
   auto ran = replay_journal(*reader_, *execution_, clock, settings);
   LOCKSTEP_TRY(load_status());
@@ -301,6 +307,7 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
   position_ = Position::after(read_);
   hashes_ = run.final_state;
   traps_ += run.traps;
+
   if (run.activation)
     return fail(
         ErrorCode::incomplete,
@@ -319,9 +326,11 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
     pool.add_committed(*batch);
     read_ = position_after(*batch->header);
   }
+
   for (std::uint32_t i = 0; i < options_.executors; ++i)
     execution_->executor(i).get().pause_after(target.invocation ? 0 : target.seq,
                                               target.invocation.value_or(InvocationId{}));
+
   for (bool all_paused = false; !all_paused;) {
     all_paused = true;
     for (std::uint32_t i = 0; i < options_.executors; ++i) {
@@ -334,6 +343,7 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
                   fmt::format("{}: batch {} does not contain {}; `replay trace` lists the invocations",
                               directory_.path(), target.batch, target.text()));
   }
+
   position_ = target;
   return {};
 }

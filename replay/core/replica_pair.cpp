@@ -91,12 +91,14 @@ Result<ReplicaPair> open_replica_pair(std::vector<DataDirectory> directories, st
   const ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(disk, paths[0])).cluster_id;
   if (cluster_id != (remote ? remote->hashes.origin.cluster : LOCKSTEP_TRY(load_hard_state(disk, paths[1])).cluster_id))
     return fail(ErrorCode::incompatible, fmt::format("{} and {} belong to different clusters", paths[0], paths[1]));
+
   const CheckpointSeek seek_remote = [&](std::uint64_t batch) -> std::optional<Checkpoint> {
     const auto found = std::ranges::lower_bound(remote->hashes.checkpoints, batch, {}, &Checkpoint::batch);
     return found == remote->hashes.checkpoints.end() ? std::nullopt : std::optional(*found);
   };
   LOCKSTEP_TRY(find_first_unequal(pair, HashLogCursor(pair.directories[0]),
                                   remote ? seek_remote : HashLogCursor(pair.directories[1])));
+
   if (pair.batches().last == 0 && pair.last_equal.batch == 0 && remote)
     return fail(ErrorCode::incomplete, fmt::format("cannot compare {} with the newest divergence bundle of {}: they "
                                                    "have no checkpoint in common",
@@ -110,6 +112,7 @@ Result<ReplicaPair> open_replica_pair(std::vector<DataDirectory> directories, st
     LOCKSTEP_TRY(require_comparable(pair));
     return pair;
   }
+
   pair.evidence[0] = LOCKSTEP_TRY(read_bundle_evidence(paths[0], pair.batches().last));
   pair.evidence[1] =
       remote ? std::move(remote->evidence) : LOCKSTEP_TRY(read_bundle_evidence(paths[1], pair.batches().last));

@@ -47,10 +47,12 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   const auto reply = [](const char* outcome, const std::string& message) {
     return json_text(nlohmann::json{{"schema", "lockstep.clock.accept/1"}, {"outcome", outcome}, {"message", message}});
   };
+
   if (!leads)
     return reply("rejected",
                  "this node does not assign timestamps; use the leader's admin address, or correct this node's clock "
                  "if it differs from the majority of the members' clocks");
+
   const std::int64_t ahead_ns = clock.wall_ns() - clock.real_ns();
   const std::int64_t ahead_s = (ahead_ns + 500'000'000) / 1'000'000'000;
   if (ahead_ns < -ClusterClock::tolerance_ns)
@@ -58,6 +60,7 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
                                          -ahead_ns / 1'000'000'000));
   if (ahead_ns <= ClusterClock::tolerance_ns)
     return reply("done", "cluster time already agrees with this node's clock");
+
   clock.request_accept();
   for (int ms = 0; ms < max_wait_ms && clock.status().is_accepting; ms += 10)
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
@@ -220,6 +223,7 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
   const cluster::Replicator& replicator = *member.replicator();
   const consensus::Status raft = node.member_status();
   const bool is_stale = node.is_status_stale();
+
   NodeStatus::Cluster status{
       .node = member.self(),
       .name = config.cluster_node != 0 ? config.cluster_name : node.replica.identity().cluster_id.hex(),
@@ -244,6 +248,7 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
       .disk_full = replicator.lacks_space(),
       .members = members_of(replicator.members(), replicator.health(), member.leadership().members, member.self()),
       .admin_members = admin_members_of(config)};
+
   if (const auto fetching = replicator.fetching())
     status.fetching = NodeStatus::Fetch{fetching->index, fetching->bytes, fetching->total_bytes};
   return status;
@@ -336,14 +341,17 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters, const Op
                 fmt::format("invalid call '{}'; copy ACTOR/KEY#NUMBER from `lockstep cluster status`", id));
   if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
     return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon, discard or fail");
+
   const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
   if (!node.accepts_records()) return not_leader();
+
   const Address& actor = path->actor;
   const HostHandle host = node.replica.execution().host(node.replica.execution().owner(actor));
   const StuckHandlers& stuck = host.stuck_handlers();
   const TimerId timer{*number};
   const std::optional<StuckHandler> found = stuck.find(actor, timer);
   if (!found) return fail(ErrorCode::usage, fmt::format("{} is not stuck; it may have ended by itself", id));
+
   const bool is_for_calls = *resolution == control::Resolution::abandon || *resolution == control::Resolution::fail;
   if (found->kind != StuckHandler::Kind::call && is_for_calls)
     return fail(ErrorCode::usage, fmt::format("{} {} is not a call; use --retry or --discard", noun_of(*found), id));
@@ -495,6 +503,7 @@ std::string status_page(const NodeView& node, bool has_details) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
   const Symptoms symptoms = node.health.symptoms();
+
   NodeStatus status{
       .data = config.data,
       .replica = node.replica.identity().node_id(),
@@ -524,10 +533,12 @@ std::string status_page(const NodeView& node, bool has_details) {
       .clock = {clock.alarm, clock.is_measured ? std::optional(clock.ahead_ns / 1'000'000) : std::nullopt},
       .cluster = cluster_status(node),
       .upgrade = upgrade_status(node.upgrades, node.replica)};
+
   if (status.failed) status.failure = node.log.failure().message;
   if (const auto& fence = node.replica.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
   if (const HistoryBreak last = node.replica.execution().snapshots()->last_break(); last.exists())
     status.last_break = last;
+
   const auto describe = [&](const auto& crash) {
     return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_details, crash.string_key));
   };
@@ -540,12 +551,14 @@ std::string status_page(const NodeView& node, bool has_details) {
                                      std::string(effect_of(skip)),
                                      std::string(remaining_risk_of(skip))};
   }
+
   add_stuck_handlers(node, has_details, status);
   if (const std::uint64_t queued = node.replica.execution().queued_upgrades(); queued != 0)
     status.waiting_actors = queued;
   add_stopped_links(node.replica.execution(), status);
   add_skips_and_bans(node, has_details, status);
   status.losses = describe_losses(node, has_details);
+
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   const bool may_quote = !reason.empty() && reason != unconfirmed_access_reason && reason != changed_leader_reason;

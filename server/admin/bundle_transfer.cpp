@@ -29,6 +29,7 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
   PosixDisk disk;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, evidence_path(bundle), OpenMode::read));
   const std::uint64_t size = LOCKSTEP_TRY(disk.size(file.id()));
+
   if (request.path == "/bundle") {
     const ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(disk, bundle)).cluster_id;
     HashResponse hashes{{cluster_id, 0, {}}, {}};
@@ -37,15 +38,18 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
       if (hashes.checkpoints.empty() || entry.index < hashes.checkpoints.back().batch)
         hashes.checkpoints.push_back(checkpoint_of(entry));
     std::ranges::reverse(hashes.checkpoints);
+
     nlohmann::json page = parse_json(encode_hash_response(hashes));
     page.update({{"name", bundle.filename().string()}, {"evidence_bytes", size}});
     return HttpResponse{200, json_text(page), "application/json"};
   }
+
   std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
   const auto offset = parse_decimal<std::uint64_t>(parameters["offset"]);
   if (!offset || *offset >= size) return HttpResponse{400, "'offset' must be a byte offset within the evidence file\n"};
   if (parameters["name"] != bundle.filename().string())
     return HttpResponse{410, "the member has saved newer divergence diagnostics; repeat the command\n"};
+
   std::string part(std::min(evidence_part_bytes, size - *offset), '\0');
   if (LOCKSTEP_TRY(disk.read(file.id(), *offset, std::as_writable_bytes(std::span(part)))) != part.size())
     return fail(ErrorCode::corrupt, "the divergence bundle's evidence file was truncated while it was being read");

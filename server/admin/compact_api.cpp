@@ -42,6 +42,7 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
     page["message"] = message;
     return json_text(page);
   };
+
   const bool is_new = !parameters.contains("attempt");
   if (is_new)
     parameters["attempt"] = std::to_string(node.env.config.is_simulated ? node.executed_batch() : secure_random());
@@ -49,6 +50,7 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
   const auto attempt = parse_decimal<std::uint64_t>(parameters["attempt"]);
   if (name.empty() || !attempt || parameters.size() != 2)
     return reply("rejected", "compact takes actor=TYPE/KEY, and optionally attempt=NUMBER");
+
   const auto path = parse_actor_path(node.env.application.manifest(), name);
   if (!path) return reply("rejected", path.error().message);
   if (!path->field.empty())
@@ -65,6 +67,7 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
     log(LogLevel::info, "admin", "operator {} compacts {}", caller.text(), name);
     return reply("waiting");
   }
+
   Execution& execution = node.replica.execution();
   const auto receipt = execution.host(execution.owner(path->actor)).find_compaction(*attempt);
   if (!receipt) return reply("waiting");

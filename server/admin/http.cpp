@@ -621,14 +621,17 @@ Result<std::string> download_https(const std::string& url, const std::stop_token
   const auto reject = [](std::string why) { return fail(ErrorCode::incomplete, std::move(why)); };
   const std::optional<HttpsUrl> parts = parse_https_url(url);
   if (!parts) return reject("the URL is invalid");
+
   const auto context = client::TlsContext::create({.tls = true});
   if (!context) return reject(context.error());
   SSL_CTX_set_min_proto_version(context->openssl.get(), TLS1_2_VERSION);
+
   const client::Deadline deadline = SteadyClock::now() + std::chrono::seconds(10);
   auto socket = connect_unless_stopped(parts->endpoint, deadline, stop);
   if (!socket) return std::unexpected(socket.error());
   const std::stop_callback cancel(stop, [descriptor = socket->descriptor()] { ::shutdown(descriptor, SHUT_RDWR); });
   socket->start_tls(*context, parts->endpoint.host);
+
   HttpStream<false> stream(*socket, deadline);
   stream.limit_body(1U << 20U);
   HttpOutcome exchanged =
@@ -636,6 +639,7 @@ Result<std::string> download_https(const std::string& url, const std::stop_token
                                "identity\r\nConnection: close\r\n\r\n",
                                parts->target, parts->authority));
   if (exchanged) exchanged = stream.read();
+
   if (stop.stop_requested()) return reject("the node is stopping");
   if (exchanged && stream.message().result_int() == 200) return std::move(stream.message().body());
   if (exchanged)

@@ -31,6 +31,7 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
     for (const auto& perimeter : perimeters) sum += static_cast<double>((perimeter->metrics().*counter).value());
     all.push_back({kind, name, help, sum, {}});
   };
+
   using M = PerimeterMetrics;
   add(Kind::gauge, "lockstep_connections", "Open client connections.", &M::connections);
   add(Kind::counter, "lockstep_connections_total", "Client connections accepted.", &M::connections_total);
@@ -46,15 +47,18 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
       &M::useless_total);
   add(Kind::counter, "lockstep_poll_budgets_spent_total", "Polls in which clients used their whole budget.",
       &M::spent_budgets_total);
+
   add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
+
   add(Kind::gauge, "lockstep_subscriptions", "Open subscriptions and live queries.", &M::subscriptions);
   add(Kind::counter, "lockstep_subscriptions_rejected_total",
       "Subscriptions and live queries rejected because their client had its share.", &M::subscriptions_rejected_total);
   add(Kind::counter, "lockstep_stream_events_sent_total", "Events and results of live queries sent to subscribers.",
       &M::stream_events_total);
   add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
+
   add(Kind::counter, "lockstep_requests_total", "Requests accepted for the journal.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
   add(Kind::counter, "lockstep_session_records_total",
@@ -121,6 +125,7 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
                    sum,
                    {{"kind", std::string(trap.name)}}});
   }
+
   all.push_back({Sample::Kind::gauge,
                  "lockstep_calls_stuck",
                  "Outcomes of calls, timers and upgraded() handlers that have trapped and not yet succeeded.",
@@ -131,6 +136,7 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
                  "Actors whose upgraded() handler has yet to run.",
                  static_cast<double>(execution.queued_upgrades()),
                  {}});
+
   all.push_back({Sample::Kind::gauge,
                  "lockstep_principals_blocked",
                  "Principals that an operator has blocked.",
@@ -242,6 +248,7 @@ void add_handler_samples(const Application& application, LocalReplica& replica, 
                       {"kind", handler_kind_name(handler.kind)}}});
     }
   };
+
   const auto sum = [&](std::size_t i, const auto& value_of) {
     const Application::Dispatch& dispatch = application.dispatch(handlers[i].type->id, handlers[i].message_type);
     return sum_over_executors(replica.execution(),
@@ -255,6 +262,7 @@ void add_handler_samples(const Application& application, LocalReplica& replica, 
     if (handlers[i].kind == HandlerKind::outcome) return 0;
     return sum(i, [](const DispatchMetrics& metrics) { return metrics.refusals_total.value(); });
   };
+
   add("lockstep_handler_invocations_total", "Requests, queries, actor messages and timers, by handler.", invocations);
   add("lockstep_handler_refusals_total", "Invocations that ended with a refusal.", refusals);
   add("lockstep_handler_slow_total", "Invocations that were seen to use over 100 ms of CPU time.",
@@ -268,11 +276,13 @@ void add_actor_samples(const Application& application, Execution& execution, std
     for (const ActorType& type : application.actors())
       all.push_back({kind, name, help, static_cast<double>(value_of(type)), {{"type", type.name}}});
   };
+
   const auto sum = [&execution](const Counter M::* field) {
     return [&execution, field](const ActorType& type) {
       return sum_over_executors(execution, [&](ActorMetrics& metrics) { return (metrics.of(type).*field).value(); });
     };
   };
+
   const auto messages = [&execution](const ActorType& type) {
     return sum_over_executors(execution, [&](ActorMetrics& metrics) { return metrics.messages(type); });
   };
@@ -285,13 +295,16 @@ void add_actor_samples(const Application& application, Execution& execution, std
       percent = std::max(percent, execution.host(i).metrics().of(type).fullest_percent());
     return static_cast<double>(percent) / 100;
   };
+
   add(counter, "lockstep_actor_messages_total", "Requests, actor messages and timers delivered.", messages);
   add(counter, "lockstep_actor_queries_total", "Queries run.", queries);
   add(counter, "lockstep_actor_traps_total", "Handlers and queries that failed.", sum(&M::traps_total));
+
   add(gauge, "lockstep_actors", "Actors that exist.", sum(&M::actors));
   add(gauge, "lockstep_arena_used_bytes", "Total size of the arenas, including freed blocks.", sum(&M::used_bytes));
   add(gauge, "lockstep_arena_live_bytes", "Total size of the arena blocks in use.", sum(&M::live_bytes));
   add(counter, "lockstep_arena_compactions_total", "Arenas that were compacted.", sum(&M::compactions_total));
+
   add(counter, "lockstep_hosted_saves_total", "Hosted objects that were saved.", sum(&M::saves_total));
   add(counter, "lockstep_hosted_failed_saves_total", "Saves of hosted objects that failed.",
       sum(&M::failed_saves_total));
@@ -302,6 +315,7 @@ void add_actor_samples(const Application& application, Execution& execution, std
   const auto objects =
       sum_over_executors(execution, [](ActorMetrics& metrics) { return metrics.hosted_objects.value(); });
   all.push_back({gauge, "lockstep_hosted_objects", "Hosted objects in memory.", static_cast<double>(objects), {}});
+
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
   add(gauge, "lockstep_arena_fullest_ratio",
@@ -339,11 +353,13 @@ void add_state_samples(const Application& application, LocalReplica& replica, st
     hints += static_cast<double>(metrics.followed_hints.value());
     delayed += static_cast<double>(execution.agent(i).delayed_batches());
   }
+
   // The whole state is measured only at checkpoints. The arenas may have outgrown it since the last one.
   std::uint64_t arena_bytes = 0;
   for (const ActorType& type : application.actors())
     arena_bytes +=
         sum_over_executors(execution, [&](ActorMetrics& metrics) { return metrics.of(type).used_bytes.value(); });
+
   using enum Sample::Kind;
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
     all.push_back({kind, name, help, value, {}});
@@ -385,6 +401,7 @@ void add_stored_reply_samples(LocalReplica& replica, std::vector<Sample>& all) {
       all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(bytes_of(pool)), {{"pool", label}}});
     }
   };
+
   add("lockstep_stored_reply_bytes", "Memory of the replies that are stored for retries.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
     for (std::uint32_t i = 0; i < replica.execution().executors(); ++i)
@@ -393,6 +410,7 @@ void add_stored_reply_samples(LocalReplica& replica, std::vector<Sample>& all) {
   });
   add("lockstep_stored_reply_limit_bytes", "The part of reply_bytes that a pool has.",
       [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(replica.genesis().reply_bytes, pool); });
+
   add("lockstep_user_reply_bytes", "The stored replies of users with signed tokens.", [&](ReplyStore::Pool pool) {
     std::uint64_t bytes = 0;
     for (std::uint32_t i = 0; i < replica.execution().executors(); ++i)
@@ -458,11 +476,13 @@ std::vector<Sample> node_samples(const NodeView& node) {
   const auto gauge = [&](const char* name, const char* help, auto value) {
     all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
   };
+
   add_perimeter_samples(node.perimeters, all);
   gauge("lockstep_batch_sealed", "Index of the last batch that was closed to further records.",
         node.log.sealed_index());
   gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", node.executed_batch());
   std::ranges::move(health_samples(node.health.symptoms()), std::back_inserter(all));
+
   const PollMeter& polls = node.health.raft_polls();
   gauge("lockstep_longest_poll_cpu_seconds", "CPU time of the Raft thread's longest poll in the last second or two.",
         static_cast<double>(polls.longest_ns()) / 1e9);
@@ -471,6 +491,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
                  "Polls of the Raft thread that took over 10 ms of CPU time.",
                  static_cast<double>(polls.long_polls()),
                  {}});
+
   gauge("lockstep_release", "Release number of the application that this node runs.", node.replica.genesis().release);
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         node.replica.halted_before() ? 1.0 : 0.0);
@@ -480,6 +501,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.log.replicator().is_journal_corrupt() ? 1.0 : 0.0);
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
+
   const MemoryBudget memory = node.replica.memory().budget();
   if (memory.use.used_bytes != 0) {  // Otherwise /proc or the cgroup is unreadable.
     gauge("lockstep_memory_used_bytes", "Memory that counts against the limit and cannot be reclaimed.",
@@ -490,6 +512,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   }
   gauge("lockstep_memory_full", "1 if this node's memory use has reached the write limit.",
         node.replica.memory().is_full());
+
   const cluster::MemberHealth own_health = node.log.replicator().health();
   gauge("lockstep_cluster_data_lost",
         "1 if the cluster may have lost acknowledged batches, or this member lacks some that it had stored.",
@@ -497,6 +520,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
   if (const auto lag_ns = node.backup.lag_ns())
     gauge("lockstep_backup_lag_seconds", "Age of the oldest batch that cannot be restored from the backup.",
           static_cast<double>(*lag_ns) / 1e9);
+
   if (auto* const member = &node.log.member(); node.env.is_member()) {
     if (const auto expiry_s = member->certificate_expiry_s())
       gauge("lockstep_certificate_expiry_timestamp_seconds",
@@ -506,6 +530,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
                    "Times this member found that it had lost acknowledged batches.",
                    static_cast<double>(member->replicator()->counters().losses_total.value()),
                    {}});
+
     cluster::add_member_samples(
         {.self = node.env.config.cluster_node,
          .status = node.member_status(),
@@ -515,6 +540,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
          .leaders_total = member->replicator()->counters().leaders_total.value()},
         all);
   }
+
   all.push_back({Sample::Kind::counter,
                  "lockstep_log_dropped_lines_total",
                  "Log lines dropped because the log could not be written.",
@@ -525,6 +551,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
                  "Requests to the admin port whose token was rejected.",
                  static_cast<double>(rejected_admin_tokens()),
                  {}});
+
   add_clock_samples(node.log.clock().status(), all);
   add_reactor_samples(node.env.reactors, all);
   if (const SnapshotAgent* snapshots = node.replica.snapshots()) add_snapshot_samples(snapshots->metrics(), all);

@@ -105,6 +105,7 @@ Symptoms infer_conditions(const NodeStatus& status, const std::string& not_ready
       {banned, !status.bans.empty(), "a request is banned"},
       {learner, is_listed && self->role != "voter", "the member is a learner"},
   };
+
   Symptoms symptoms;
   for (const auto& [condition, holds, detail] : evidence)
     if (holds) symptoms.add(condition, detail);

@@ -104,6 +104,7 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
                       .last_break = replica.execution().snapshots()->last_break(),
                       .epoch = known_break.last_batch,
                       .resumed_batch = replica.resumed_batch()};
+
   for (const cluster::MemberView& each : node.log.replicator().members())
     if (each.member.role == consensus::MemberRole::voter) report.voters.push_back(each.member.id);
 
@@ -194,6 +195,7 @@ Result<nlohmann::json> take_unfence_step(const NodeView& node, UnfenceParameters
 
   if (range.exists() && range.equal_batch >= range.last_batch)
     return fail(ErrorCode::usage, "the break has no batches");
+
   if (step == "break" && range.exists() && range.last_batch <= node.log.sealed_index()) {
     // The command plans again after each step, so it finds a new leader by itself.
     const RecordReceipt receipt =

@@ -79,18 +79,22 @@ static bool lets_users_pose_as_services(const NodeConfig& config) {
 Result<void> validate_client_ports(const NodeConfig& config) {
   LOCKSTEP_TRY(exempt_principals(config));
   LOCKSTEP_TRY(validate_token_settings(config));
+
   const bool has_credentials = !config.client_credentials.empty() || !issuers_of(config).empty();
   if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
     return fail(ErrorCode::usage,
                 "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");
+
   LOCKSTEP_TRY(http::BrowserPolicy{config.http_origins, config.http_hosts}.validate());
   if (!config.advertise_http.empty() && !http::is_origin(config.advertise_http))
     return fail(ErrorCode::usage, "[http] advertise must be a URL without a path, such as https://db1.example:8080");
+
   for (const ClientPort& port : client_ports) {
     const std::string& address = config.*port.address;
     if (address.empty()) continue;
     const auto at = LOCKSTEP_TRY(parse_endpoint(address));
     if (is_loopback(at)) continue;
+
     if (!has_credentials && !config.allow_anonymous)
       return fail(
           ErrorCode::usage,
@@ -103,6 +107,7 @@ Result<void> validate_client_ports(const NodeConfig& config) {
                   fmt::format("client address {} is not on loopback, so it cannot have both --jwks and "
                               "--allow-anonymous: {}",
                               address, anonymous_services_text));
+
     if (has_credentials && config.tls_certificate.empty() && !config.allow_plaintext_tokens)
       return fail(ErrorCode::usage,
                   fmt::format("client address {} is not on loopback, so tokens need TLS; pass --tls-cert and "
@@ -150,6 +155,7 @@ std::vector<Sample> client_access_samples(const ClientAccess& access, const Toke
   const auto add = [&](const char* name, const char* help, auto value) {
     all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
   };
+
   if (access.tls())
     add("lockstep_client_port_certificate_expiry_timestamp_seconds",
         "Expiry of the client ports' certificate, as Unix time.", access.tls()->expiry_s());
@@ -159,6 +165,7 @@ std::vector<Sample> client_access_samples(const ClientAccess& access, const Toke
         "1 if the last reload of the credentials file or a JWKS file failed, or a JWKS URL keeps failing.",
         access.is_stale());
   }
+
   if (tokens == nullptr) return all;
   const auto table = access.table();
   std::size_t keys = 0;

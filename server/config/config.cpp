@@ -208,6 +208,7 @@ std::vector<Key> make_config_keys() {
            "Start again at once if a handler crashes. Otherwise the process ends, and can leave a core dump."),
       integer("node", "shutdown_timeout_ms", &NodeConfig::shutdown_timeout_ms, 100, 600'000,
               "Time limit for a graceful shutdown."),
+
       integer("threads", "executors", &NodeConfig::executors, 0, 64,
               "Number of executors, which run actors. 0 chooses automatically."),
       integer("threads", "perimeters", &NodeConfig::perimeters, 0, 64,
@@ -224,6 +225,7 @@ std::vector<Key> make_config_keys() {
               "Abort the process if a handler uses more CPU time. 0 disables this limit and query_timeout_ms."),
       integer("threads", "query_timeout_ms", &NodeConfig::query_timeout_ms, 1, 86'400'000,
               "Fail a query that runs longer than this or than handler_timeout_ms."),
+
       integer("limits", "max_connections", &NodeConfig::max_connections, 1, 1'000'000,
               "Maximum number of client connections."),
       integer("limits", "max_frame_bytes", &NodeConfig::max_frame_bytes, 0, message_bytes_limit,
@@ -234,6 +236,7 @@ std::vector<Key> make_config_keys() {
               "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
       integer("limits", "frame_timeout_ms", &NodeConfig::frame_timeout_ms, 100, 86'400'000,
               "Disconnect a client that takes longer to finish a frame or its handshake, or to read 1 MiB of replies."),
+
       integer("batches", "buffers", &NodeConfig::batch_buffers, 4, 1024,
               "Number of batch buffers. Must be a power of two."),
       integer("batches", "max_bytes", &NodeConfig::max_batch_bytes, 16 << 10, batch_bytes_limit,
@@ -243,10 +246,13 @@ std::vector<Key> make_config_keys() {
       integer("batches", "idle_checkpoint_ms", &NodeConfig::idle_checkpoint_ms, 10, 86'400'000,
               "Longest time for which requests stay unhashed. An idle or lightly loaded node then appends a checkpoint "
               "record."),
+
       integer("journal", "segment_bytes", &NodeConfig::segment_bytes, 16 << 20, 1 << 30,
               "Size of a segment file. The node raises it to fit the largest batch."),
+
       integer("clock", "max_jump_s", &NodeConfig::clock_max_jump_s, 0, 4'000'000'000,
               "If its wall clock jumps by more than this, a standalone node waits for `lockstep recover clock`."),
+
       integer("cluster", "node", &NodeConfig::cluster_node, 0, 63, "ID of this member. 0 runs a standalone node."),
       text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),
       text("cluster", "members", &NodeConfig::cluster_members,
@@ -270,6 +276,7 @@ std::vector<Key> make_config_keys() {
       integer(
           "cluster", "evidence_bytes", &NodeConfig::evidence_bytes, 0, 1LL << 32,
           "Memory that records recent handler calls, so that `replay bisect` can explain a divergence. 0 disables it."),
+
       text("http", "listen", &NodeConfig::http, "Listen address for requests, queries and streams. Empty disables it."),
       text("http", "advertise", &NodeConfig::advertise_http,
            "URL to which followers redirect while this member leads. Empty derives it from the member's addresses."),
@@ -277,6 +284,7 @@ std::vector<Key> make_config_keys() {
            "Origins of the web pages that may call the node, separated by spaces, or * for all."),
       text("http", "hosts", &NodeConfig::http_hosts,
            "Additional host names that anonymous clients may use without TLS, separated by spaces, or * for all."),
+
       text("clients", "credentials", &NodeConfig::client_credentials,
            "File that maps tokens and client certificates to principals. Without it or jwks, all clients are "
            "anonymous."),
@@ -306,6 +314,7 @@ std::vector<Key> make_config_keys() {
               "Requests, queries and subscriptions that one principal may send per second. 0 disables the limit."),
       text("clients", "rate_limit_exempt", &NodeConfig::rate_limit_exempt,
            "Principals without a rate limit, such as your own services, separated by spaces or commas."),
+
       text("admin", "token_file", &NodeConfig::admin_token_file,
            "File with a token for the admin server that has all roles."),
       text("admin", "operators", &NodeConfig::admin_operators,
@@ -318,6 +327,7 @@ std::vector<Key> make_config_keys() {
            "Admin addresses of all members, separated by spaces or commas, for the web console and for commands."),
       text("admin", "ca_file", &NodeConfig::admin_ca_file,
            "CA certificates for the https:// addresses in members. Empty trusts the system's CAs."),
+
       choice("log", "level", &NodeConfig::log_level,
              {{"debug", LogLevel::debug},
               {"info", LogLevel::info},
@@ -328,6 +338,7 @@ std::vector<Key> make_config_keys() {
              "Log format: text, or json for one object per line."),
       text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
+
       budget("snapshots", "every_bytes", &NodeConfig::snapshot_every_bytes,
              "Take a snapshot after this many bytes of records. auto is the last snapshot's size, and at least 1 GiB. "
              "0 disables automatic snapshots."),
@@ -350,12 +361,15 @@ std::vector<Key> make_config_keys() {
              "before them. auto is 8 times the state's size, and at least 16 GiB."),
       integer("snapshots", "journal_hours", &NodeConfig::journal_kept_hours, 0, 1'000'000,
               "Maximum age of journal records retained only for replay. 0 means no limit."),
+
       text("backup", "token_file", &NodeConfig::backup_token_file,
            "File with a token for `lockstep backup`. It can read all data, but change nothing."),
       integer("backup", "keep_bytes", &NodeConfig::backup_kept_bytes, 0, any,
               "Journal bytes to retain beyond journal_bytes while a backup needs them. 0 forgets the backup."),
+
       integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 selects a secret one."),
   };
+
   for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
   return keys;
 }
@@ -583,12 +597,14 @@ Result<void> load_config(const std::string& path, NodeConfig& config) {
 Result<void> validate(const NodeConfig& config) {
   const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
+
   LOCKSTEP_TRY(parse_endpoint(config.listen));
   if (!config.resp.empty() && config.make_resp_codec == nullptr)
     return reject("this program does not support the Redis protocol; remove [node] resp");
   if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
   LOCKSTEP_TRY(validate_admin(config));
   LOCKSTEP_TRY(validate_client_ports(config));
+
   if (!std::has_single_bit(config.batch_buffers))
     return reject(fmt::format("[batches] buffers is {}; it must be a power of two", config.batch_buffers));
   if (config.max_batch_bytes % 4096 != 0)
@@ -597,6 +613,7 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
   if (config.segment_bytes % 4096 != 0)
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
+
   if (config.ipc.starts_with("ipc:")) return reject("[node] ipc must be a path; only clients write ipc: before it");
   if (config.sqpoll_cpu >= 0 && config.io == io::Backend::epoll)
     return reject("[threads] sqpoll_cpu requires io_uring; remove it, or set [node] io = \"uring\"");
@@ -604,6 +621,7 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[node] on_crash must be skip or halt, not '{}'", config.on_crash));
   if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")
     return reject(fmt::format("[threads] layout must be auto, shared or dedicated, not '{}'", config.threads));
+
   LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));
   return validate_cluster(config);
 }

@@ -68,6 +68,7 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
     const RunnerOptions options{std::move(name), cpu, spin_ns_, takeover_ns_};
     runners.push_back(std::make_unique<Runner>(options, clock, reactor, std::move(polled), std::move(executors)));
   };
+
   add("perimeter", reactors[0].get(), std::move(first), is_shared_ ? agents.executors : std::vector<Agent*>());
   runners[0]->set_monitors(agents.monitors);
   for (std::size_t i = 1; i < agents.perimeters.size(); ++i)

@@ -88,6 +88,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   NodeConfig resolved = config;
   resolved.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   resolved.perimeters = perimeter_count(config, host_limits());
+
   std::vector<std::unique_ptr<io::Reactor>> reactors(resolved.perimeters);
   const ThreadLayout layout(resolved);
   for (auto& reactor : reactors) {
@@ -99,6 +100,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
                                          .changes_owner = is_first && layout.is_shared(),
                                          .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
   }
+
   LOCKSTEP_TRY(validate(config));
   auto env = std::make_unique<NodeEnvironment>(application, resolved, layout, clock, std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
@@ -110,6 +112,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   std::unique_ptr<Node> node =
       LOCKSTEP_TRY(recovered.replica == nullptr ? open_repair_node(*env, std::move(recovered))
                                                 : open_serving_node(*env, std::move(recovered), *handover));
+
   directory->keep();
   node->environment_ = std::move(env);
   node->directory_ = std::move(directory);

@@ -286,12 +286,14 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   access_->keep_copies();
   if (access_->has_jwks()) LOCKSTEP_TRY(make_token_verifier());
+
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *replica_, *log_, handover.frozen_at_ns);
   // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
   // Clients without sessions stay connected to that node and cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
+
   const Descriptor local_listener = take_local_listener(handover.clients);
   std::vector<ClientSockets> inherited = assign_to_threads(std::exchange(handover.clients, {}), config_);
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
@@ -302,10 +304,12 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     LOCKSTEP_TRY(listen_on_ports(perimeter, inherited[i]));
     while (next_listener(perimeter, inherited[i]) >= 0) LOCKSTEP_TRY(listen_on_ports(perimeter, inherited[i]));
   }
+
   if (!config_.ipc.empty()) {
     const io::Endpoint local{.host = config_.ipc, .inherited = local_listener.get(), .is_local = true};
     LOCKSTEP_TRY(perimeters_[first_with_clients_]->listen(local));
   }
+
   make_runners();
   health_.watch_credentials([this] { return are_credentials_stale(); });
   if (config_.scrubs_in_simulation) replica_->execution().start_memory_checks();
@@ -405,6 +409,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     log_->sequencer().add_inbound(*inbound_.back());
     destinations.records = inbound_.back().get();
   }
+
   for (std::uint32_t i = 0; replica_->has_state() && i < env_.layout.executors(); ++i)
     destinations.queries.push_back(&replica_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
@@ -413,11 +418,13 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   destinations.bans = &replica_->execution().bans();
   destinations.executor_of = executor_of_actor;
   destinations.context = &replica_->execution();
+
   // A standalone node has no other leader to refer clients to. Their requests wait until it has elected itself, or fail
   // if it has halted.
   if (env_.is_member()) destinations.leadership = &member_.leadership();
   destinations.halted = replica_->halted_before().has_value();
   destinations.member = member_.self();
+
   Perimeter::Options options;
   options.access = access_.get();
   options.blocked = &replica_->execution().blocked();
@@ -431,6 +438,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_poll_gap_ns = max_key_wait_ns(replica_->genesis());
   options.max_output_bytes = config_.output_limit_bytes;
+
   const std::uint32_t client_threads = config_.perimeters - first_with_clients_;
   options.shares.memory_bytes = config_.client_memory_bytes / client_threads;
   options.shares.slots = {.max_connections = config_.max_connections,
@@ -439,6 +447,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (index >= first_with_clients_)
     options.shares.slots.guaranteed_connections =
         ConnectionSlots::guarantee_of(config_.max_connections, client_threads);
+
   if (may_forward(config_) && index >= first_with_clients_)
     options.forwarding = {.leadership = &member_.leadership(),
                           .self = member_.self(),
@@ -448,9 +457,11 @@ void ServingNode::make_perimeter(std::uint32_t index) {
                           .send_timeout_ns = options.frame_timeout_ns,
                           .max_connections = config_.max_connections / client_threads + Forwarder::spare_connections,
                           .max_memory_bytes = options.shares.memory_bytes};
+
   options.shares.max_reply_bytes = replica_->genesis().message_bytes;
   options.shares.hash_secret = replica_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;
+
   options.codec.reply_window = replica_->genesis().reply_window;
   options.codec.session_expiry_ms = replica_->genesis().session_expiry_ms;
   options.codec.idempotency_window_ms = replica_->genesis().idempotency_window_ms;
@@ -461,10 +472,12 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   // The secret tells two clusters with one name apart. The ID tells a restored cluster from its original.
   if (const HashSecret& secret = replica_->genesis().hash_secret; secret != unknown_hash_secret)
     options.codec.cluster_tag = siphash13(secret, object_bytes(replica_->identity().cluster_id));
+
   options.node = member_.self();
   options.route_seed = xxh3_64_of(config_.route_seed.value_or(secure_random()), replica_->identity().incarnation);
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();
+
   io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(destinations), options));
   perimeters_.back()->serve_json(std::make_unique<http::JsonPayloads>(perimeters_.back()->codec_context()));
@@ -579,6 +592,7 @@ Result<void> ServingNode::stop() {
   files_ ? stop_threads() : close_journal();
   if (bundles_) bundles_->stop();
   upgrades_->stop();
+
   if (log_->directory().check())
     return fail(ErrorCode::io, fmt::format("{}: {}, so the node has stopped without storing its state", config_.data,
                                            log_->directory().evidence()));
@@ -590,11 +604,13 @@ Result<void> ServingNode::stop() {
   const bool is_corrupt = replica_->execution().corruption().is_raised();
   if (is_corrupt) replica_->execution().scan_memory();  // The log then names the actor, whoever has raised the alarm.
   const Result<void> recorded = replica_->record_final_hashes(durable_index, log_->replicator().fence() || is_corrupt);
+
   // The evidence lets a member take part in a skip before it has heard from a leader again.
   if (env_.is_member()) LOCKSTEP_TRY(replica_->crash_file().end_serving());
   if (ActorLog* const actor_log = replica_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !is_switching_) save_final_state(durable_index);
+
   bundles_.reset();
   if (const Result<void> kept = keep_only_copy(); !kept)
     log(LogLevel::error, "node",

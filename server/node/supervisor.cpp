@@ -389,6 +389,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   config_.monitoring = service_.monitoring_address();
   LOCKSTEP_TRY(crash_restart_.enable(config_));
   options_.suspend_console(false);
+
   const auto make_reactor = std::bind_front(io::make_reactor, config_.io);
   const StartProgress progress = options_.make_progress();
   const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
@@ -397,6 +398,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
     if (stopped_at_start_) CrashRestart::disable();
     return !stopped_at_start_;
   };
+
   ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
   if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
   const std::uint64_t earlier_bytes = process_read_bytes();
@@ -404,11 +406,13 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   if (!opened && stopped_at_start_) return std::unexpected(opened.error());  // The signal is no longer pending.
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
+
   node_ = LOCKSTEP_TRY(std::move(opened));
   config_.memory_faults = node_->memory_faults();
   log(LogLevel::info, "node", "{}", node_->summary());
   if (const std::uint64_t bytes = process_read_bytes(); bytes > earlier_bytes)
     log(LogLevel::info, "node", "the start has read {} KiB", (bytes - earlier_bytes) >> 10U);
+
   node_->start();
   record_own_executable(config_.data, application_.digest(), config_.releases);
   keep_addresses();
@@ -416,6 +420,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(crash_restart_.enable(config_));
   LOCKSTEP_TRY(require_spare_memory());
   service_.attach(*node_);
+
   if (!serves_clients()) return {};
   log(LogLevel::info, "node", "serving {}{}", addresses(*node_), config_.ipc.empty() ? "" : ", ipc on " + config_.ipc);
   if (ready_) flush_log();
@@ -428,11 +433,13 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   const auto poll_interval_ms = [&] {
     return node_->upgrades() != nullptr && node_->upgrades()->is_upgrading() ? 1 : 100;
   };
+
   while (!signals_.wait(poll_interval_ms())) {
     if (node_->failed()) break;
     if (hangup.wait(0) || credentials_.is_reload_due(clock_.steady_ns())) reload();
     if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
     if (!node_->wants_reopening()) continue;
+
     log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
     service_.detach();
     // A script may have seen the ready file, so the ports stay open.
@@ -441,15 +448,18 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     ProcessHandover kept;
     LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
     if (!await_copy_of_state()) break;
+
     config_.hash_secret = node_->hash_secret();
     config_.memory_faults = node_->memory_faults();
     const std::uint64_t scan_bytes = config_.old_segment_scan_bytes;
     if (node_->needs_full_scan()) config_.old_segment_scan_bytes = UINT64_MAX;
+
     node_.reset();
     LOCKSTEP_TRY(start(std::move(kept)));
     config_.admin_listener = -1;
     config_.old_segment_scan_bytes = scan_bytes;
   }
+
   CrashRestart::disable();
   service_.notifier().stopping();
   return {};

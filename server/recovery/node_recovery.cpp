@@ -569,6 +569,7 @@ class Startup {
           close_journal();
           LOCKSTEP_TRY(cluster::enter_pending_epochs(env_.disk(), data_));
           break;
+
         case StartStep::recover_journal:
           LOCKSTEP_TRY(recover_journal());
           break;

@@ -206,6 +206,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
     stored_.state = consensus::bootstrap_state(members_);
     if (vote.term > stored_.state.vote.term) stored_.state.vote = vote;
   }
+
   // An empty log has no membership, so use the configured addresses to reach the leader.
   const MembershipHistory history(stored_.state);
   const consensus::Membership& newest = history.newest() == nullptr ? members_ : history.newest()->membership;
@@ -214,12 +215,14 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
     if (history.newest() == nullptr && member.id != self_)
       peers.push_back({member.id, parse_endpoint(member.address).value(), false});
   LOCKSTEP_TRY(open_mesh(config, parts.network, parts.hello, std::move(peers)));
+
   parts.sequencer.set_sequencing(false);
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : newest)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
   engine_ = LOCKSTEP_TRY(make_engine(config, *consensus::find_member(members_, self_)));
   changer_.emplace(self_);
+
   Replicator::Options options = parts.options;
   if (awaits_secret) options.initial_members = members_;
   replicator_ = std::make_unique<Replicator>(Dependencies{.self = self_,
@@ -244,6 +247,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
 Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
                                         std::vector<PeerAddress> peers) {
   PeerMesh::Options options;
+
   options.manifest = manifest_;
   options.hello = hello;
   options.hello.cluster_id = cluster_id_;
@@ -254,6 +258,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.durability = std::to_underlying(config.durability);
   options.hello.batch_buffers = config.batch_buffers;
   options.hello.max_batch_bytes = config.max_batch_bytes;
+
   options.key = key_;
   options.hash_secret = hash_secret_;
   options.is_initial_member = is_initial_member();
@@ -263,9 +268,11 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.max_batch_bytes = config.max_batch_bytes;
   options.max_output_bytes = std::max(options.max_output_bytes, config.batch_buffers * options.max_batch_bytes);
   options.draw_nonce = fill_random;
+
   if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
   if (is_standalone_) return {};
+
   const bool is_explicit = !config.cluster_listen.empty();
   const auto at = LOCKSTEP_TRY(
       parse_endpoint(is_explicit ? config.cluster_listen : consensus::find_member(members_, self_)->address));

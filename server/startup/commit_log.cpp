@@ -23,6 +23,7 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, LocalRepli
   const std::vector<std::uint32_t>& untracked_types = replica.memory_faults().untracked_types;
   const bool saves_at_stop = (env.application.has_hosted_objects() || !untracked_types.empty()) &&
                              env.config.snapshot_on_shutdown && !env.is_member() && !replica.is_log_only();
+
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_buffers = env.is_member() ? env.config.batch_buffers / 4 : 0,
                                    .schema_id = env.application.schema_id(),
@@ -36,6 +37,7 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, LocalRepli
                                    .max_key_wait_ns = max_key_wait_ns(replica.genesis()),
                                    .saves_at_stop = saves_at_stop,
                                    .rehashed_types = untracked_types};
+
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = replica.execution();
   for (const auto& [number, session] : execution.sessions())
@@ -89,6 +91,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, 
   };
   if (config.durability != Durability::fsync && std::ranges::any_of(env.application.actors(), has_held_stream))
     pool_->synced().store(env.is_member() ? 0 : committed.index, std::memory_order_relaxed);
+
   // A member that only stores the log needs its own batch pool. The executors' pool would fill up, because no executor
   // would ever release a batch.
   if (is_log_only) {
@@ -99,17 +102,21 @@ Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, 
                                                        .executors = 1,
                                                        .last_index = committed.index});
   }
+
   SnapshotControl* const snapshots = is_log_only ? nullptr : replica.execution().snapshots();
   sequencer_ = make_sequencer(env, replica, *pool_, committed, snapshots);
+
   const cluster::MembershipHistory history(member_->stored().state);
   const consensus::Membership& members =
       history.newest() != nullptr ? history.newest()->membership : member_->initial_members();
   if (consensus::voter_count(members) == 1 && consensus::is_voter(members, member_->self()))
     clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
+
   const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
   directory_.emplace(env.reactor().blocking_disk(), config.data, writer_->maintenance().marks());
   replica.crash_file().watch_files([this] { return directory_->check(); });
+
   writer_->use_batch_memory(pool_->memory());
   const int error = is_log_only ? ENOTSUP : env.reactor().disk().register_buffer(pool_->memory());
   has_registered_buffers_ = error == 0;
@@ -135,6 +142,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, 
                                           .is_memory_full = [&replica] { return replica.memory().is_full(); },
                                           .user_reply_kib = [&replica] { return replica.user_reply_kib(); },
                                           .had_memory_fault = replica.memory_faults().host_faults != 0};
+
   const cluster::DivergenceMonitor::Options divergence{
       .fence = replica.fence(),
       .last_served = replica.last_served(),
@@ -146,6 +154,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, 
         if (found == nullptr) return std::nullopt;
         return cluster::LocalDivergence{replica.fence_for(*found), found->text};
       }};
+
   const cluster::CorruptionResponse::Options corruption{
       .alarm = &replica.execution().corruption(),
       .has_earlier_fault = replica.memory_faults().host_faults != 0,
@@ -174,6 +183,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, LocalReplica& replica, 
                                                   .divergence = divergence,
                                                   .corruption = corruption,
                                                   .are_files_gone = are_files_gone}}));
+
   if (env.is_member()) replica.checkpoints().watch(replicator().served());
   if (!is_log_only)
     replica.checkpoints().set_listener(

@@ -618,6 +618,7 @@ Result<void> LocalReplica::handle_mismatch(ReplayPlan& plan, const Error& differ
             "restore that. Otherwise run: {2} recover unfence --data {0}",
             config_.data, difference.message, program_invocation_name));
   }
+
   return {};
 }
 
@@ -693,12 +694,14 @@ void LocalReplica::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
   options.genesis = encode(genesis_);
   options.manifest = env_.application.schema();
   options.shards = genesis_.shards;
+
   options.triggers.every_bytes = config_.snapshot_every_bytes;
   // The time of a simulated node says nothing about the cost of a replay.
   if (!config_.is_simulated)
     options.triggers.every_replay_ns = std::uint64_t{config_.snapshot_every_replay_ms} * 1'000'000;
   options.triggers.batch_overhead_bytes = config_.durability == Durability::none ? sizeof(GroupItem) : disk_block_bytes;
   options.triggers.keeps_log_entries = env_.is_member();
+
   options.history = history_settings(config_);
   options.newest_index = plan.needs_snapshot || plan.is_saved ? identity_.snapshot_index : plan.start.position.index;
   if (plan.is_saved) {
@@ -710,6 +713,7 @@ void LocalReplica::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
   options.replayed_ns = replayed_.record_bytes == 0 ? 0 : static_cast<std::uint64_t>(replay_ns);
   options.segment_bytes = config_.segment_bytes;
   options.needs_rehash = !memory_faults_.untracked_types.empty();
+
   snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }
 

@@ -145,12 +145,14 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
   auto [record, plan] = LOCKSTEP_TRY(describe_upgrade(application, config, task, view.header, view.manifest));
   std::uint64_t copied_bytes = view.pending.empty() ? image_bytes_of(view.arenas) : 0;
   for (const PendingArena& pending : view.pending) copied_bytes += view.arenas[pending.index].image_bytes;
+
   const Digest old_root = view.header.root;
   record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, task, std::move(view), record.to));
   if (task.is_final()) {
     record.old_root = old_root;
     return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
   }
+
   if (plan.migrated_actors.empty()) record.new_root = {};
   config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   derive_sizes(config, record.to, application.schema().size());
@@ -158,11 +160,13 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
   std::uint64_t pause_ms = copied_bytes / copied_bytes_per_ms + switch_ms(view.arenas, application, config);
   LOCKSTEP_TRY(load_tables_of(std::move(view), application, config, record.to));
   pause_ms += static_cast<std::uint64_t>(clock.steady_ns() - began_ns) / 1'000'000;
+
   if (application.has_hosted_objects()) {
     HandlerEnvironment environment(record.to.hash_secret);
     environment.enter_thread();
     pause_ms += construction_ms(LOCKSTEP_TRY(task.state->view()), application, clock);
   }
+
   const bool widens_access = !plan.wider_access.empty() && !task.is_from_old_node;
   return UpgradeMessage{{.step = UpgradeStep::rehearsed,
                          .widens_access = widens_access,
@@ -220,6 +224,7 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
   PlannedUpgrade upgrade = LOCKSTEP_TRY(describe_upgrade(application, config, task, old.header(), old.manifest()));
   auto& [record, plan] = upgrade;
   if (!plan.is_compatible()) return fail(ErrorCode::incompatible, join(plan.problems, "\n"));
+
   // `upgrade --data` needs no new number, so a standalone node can return to an executable with the same one.
   const bool is_standalone_rollback = config.cluster_node == 0 && record.to.executable != 0;
   if (plan.to == plan.from && !is_standalone_rollback)
@@ -231,11 +236,13 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
     return fail(ErrorCode::usage,
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
+
   record.new_root = LOCKSTEP_TRY(measure_upgrade(upgrade, application, config, task, old));
   const std::vector<std::string> warnings = LOCKSTEP_TRY(try_migrated_state(old, application, record.to, plan));
   plan.warnings.append_range(warnings);
   record.reason = plan.text();
   if (!task.is_from_old_node) return UpgradeMessage{{.step = UpgradeStep::rehearsed}, record};
+
   StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));
   LOCKSTEP_TRY(copy.update(old));
   task.state = &copy.snapshot();

@@ -66,12 +66,14 @@ class OfflineUpgrader {
     auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, data_, UINT64_MAX));
     LOCKSTEP_TRY(reader.next());
     end_ = reader.position();
+
     const HardState& state = reader.hard_state();
     if (state.is_member())
       return fail(ErrorCode::usage,
                   fmt::format("{}: belongs to member {} of a cluster, and all members must upgrade together; start the "
                               "members with their current release and run `upgrade --admin ADDRESS`",
                               data_, state.node_id()));
+
     const std::optional<Genesis> current = newest_genesis(disk_, data_);
     if (!current) {
       if (const auto first = read_genesis(disk_, data_); !first && first.error().code == ErrorCode::incompatible)
@@ -80,6 +82,7 @@ class OfflineUpgrader {
     }
     if (config_.seed != 0 && config_.seed != current->cluster_seed)
       return fail(ErrorCode::incompatible, "an upgrade cannot change [genesis] seed; remove the key");
+
     const auto last = LOCKSTEP_TRY(read_activation(disk_, data_, end_.index));
     is_halted_ = state.last_build.halted != 0;
     record_.from = *current;
@@ -87,6 +90,7 @@ class OfflineUpgrader {
                                            application_.release(), end_.index));
     record_.old_build = last ? last->new_build : state.last_build.id;
     record_.new_build = own_build_bytes();
+
     result_.is_needed = record_.old_build != record_.new_build || current->application != application_.digest() ||
                         static_cast<const Limits&>(record_.to) != static_cast<const Limits&>(*current);
     if (!result_.is_needed) record_.to = *current;

@@ -94,14 +94,17 @@ void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& r
 bool UpgradeCoordinator::poll(std::int64_t now_ns) {
   now_ns_ = now_ns;
   if (has_ended_) return false;
+
   const bool is_new_term = group_.term() != progress_.term;
   if (progress_.phase == UpgradePhase::activating) return is_new_term && end(UpgradePhase::activating);
   if (is_new_term || !group_.leads()) abandon(std::string(changed_leader_reason));
+
   const bool is_complete = has_all_reports();
   if (is_complete) compare_reports();
   const bool catches_up = is_complete && needs_catch_up();
   if (is_complete && !catches_up && !is_frozen()) check_plan();
   if (!progress_.reason.empty()) return end_abandoned();
+
   if (catches_up) {
     round_ += 1;
     order_ = UpgradeStep::catch_up;
@@ -109,11 +112,13 @@ bool UpgradeCoordinator::poll(std::int64_t now_ns) {
     send_order(order_);
     return true;
   }
+
   if (is_complete && proceed_at_ns_ == INT64_MAX) {
     proceed_at_ns_ = request_.is_dry_run ? 0 : now_ns + std::int64_t{request_.plan_wait_ms} * 1'000'000;
     next_order_ns_ = 0;  // Publishes the plan. The orders go on during the wait, so that the members keep their trial.
   }
   if (is_complete && now_ns >= proceed_at_ns_) return is_frozen() ? activate() : freeze();
+
   if (now_ns < next_order_ns_) return false;
   send_order(order_);
   return true;
@@ -180,6 +185,7 @@ void UpgradeCoordinator::check_plan() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
+
   // Count max_pause_ms from now, not from when the record that pauses writes is logged. A stalled thread or disk can
   // delay that record, and client requests are already waiting during the delay.
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
@@ -188,11 +194,13 @@ bool UpgradeCoordinator::freeze() {
     abandon("the leader could not pause writes within --max-pause or --timeout-ms; check its disk and its load");
     return end_abandoned();
   }
+
   if (!sequencer_.freeze()) return true;
   freeze_ = reports_.begin()->second.record;
   freeze_.reason.clear();
   freeze_.to.frozen_batch = sequencer_.end().index + 1;
   if (!sequencer_.seal_upgrade(RecordKind::freeze, encode(freeze_), request_.ordered_by)) return false;
+
   progress_.phase = UpgradePhase::migrating;
   progress_.frozen_batch = freeze_.to.frozen_batch;
   progress_.frozen_at_ns = now_ns_;
@@ -200,6 +208,7 @@ bool UpgradeCoordinator::freeze() {
   reports_.clear();
   log(LogLevel::info, "upgrade", "paused writes at batch {} for the upgrade to release {}", progress_.frozen_batch,
       freeze_.to.release);
+
   order_ = UpgradeStep::migrate;
   send_order(order_);
   return true;

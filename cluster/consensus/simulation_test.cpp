@@ -3,9 +3,9 @@
 #include <fmt/format.h>
 
 #include <cstdio>
-#include <cstdlib>
 #include <string>
 
+#include "base/testing/seeds.hpp"
 #include "cluster/consensus/testing/simulated_cluster.hpp"
 
 namespace lockstep::simulation_test {
@@ -13,18 +13,11 @@ namespace lockstep::simulation_test {
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
 
-std::uint64_t from_environment(const char* name) {
-  const char* const text = std::getenv(name);
-  return text == nullptr ? 0 : std::strtoull(text, nullptr, 10);
-}
-
-/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
 void run_seeds(const char* test, SimulationOptions options) {
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED");
-  const std::uint64_t many = from_environment("LOCKSTEP_SEEDS");
+  const lockstep::testing::Seeds seeds = lockstep::testing::chosen_seeds(12);
   SimulationStats sum;
-  const std::uint64_t last = one != 0 ? one : many != 0 ? many : 12;
-  for (options.seed = one != 0 ? one : 1; options.seed <= last; ++options.seed) {
+  for (const std::uint64_t seed : seeds) {
+    options.seed = seed;
     SimulatedCluster cluster(options);
     const std::string violation = cluster.run();
     CHECK_MESSAGE(violation.empty(),
@@ -46,7 +39,7 @@ void run_seeds(const char* test, SimulationOptions options) {
       "transfers, {} log tails lost",
       test, sum.acknowledged, sum.messages, sum.terms, sum.crashes, sum.snapshots, sum.installs, sum.changes,
       sum.transfers, sum.recoveries);
-  if (many != 0) std::puts(text.c_str());
+  if (seeds.size() > 12) std::puts(text.c_str());
   CHECK_MESSAGE(sum.acknowledged > 0, text);
 }
 

@@ -421,19 +421,16 @@ void run_seed(std::uint64_t seed, BackupStats& stats) {
                             cluster.members.describe(), seed, program_invocation_name));
 }
 
-/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
 TEST_CASE("a backup survives random faults, or stops and names their cause") {
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
-  const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 3);
+  const Seeds seeds = chosen_seeds(3);
   BackupStats stats;
-  for (std::uint64_t seed = first; seed != first + seeds; ++seed) run_seed(seed, stats);
+  for (const std::uint64_t seed : seeds) run_seed(seed, stats);
   MESSAGE(fmt::format(
       "{} seeds: {} restored, {} stopped by one of {} rollbacks, {} gaps, {} lost and {} expired objects, {} denials",
-      seeds, stats.restored, stats.stopped, stats.rollbacks, stats.gaps, stats.lost_objects, stats.expired_objects,
-      stats.denials));
-  if (seeds < 20) return;
-  CHECK(stats.restored > seeds / 2);
+      seeds.size(), stats.restored, stats.stopped, stats.rollbacks, stats.gaps, stats.lost_objects,
+      stats.expired_objects, stats.denials));
+  if (seeds.size() < 20) return;
+  CHECK(stats.restored > seeds.size() / 2);
   CHECK(stats.lost_objects > 0);
 }
 

@@ -91,7 +91,7 @@ class Scenario {
 
 TEST_CASE("members admit exactly the users that are not blocked, under faults") {
   std::map<std::string, std::uint64_t> totals;
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 4); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(4)) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
     Scenario run(seed, 100'000, seed % 2 == 0 ? Durability::write : Durability::fsync);

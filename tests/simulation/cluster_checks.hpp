@@ -4,20 +4,15 @@
 /// Final checks for a simulated cluster after faults stop: all requests complete, all members catch up, and replies,
 /// states and journals agree.
 
-#include <cstdlib>
 #include <functional>
 
 #include "base/testing/results.hpp"
+#include "base/testing/seeds.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "server/admin/unfence_api.hpp"
 #include "tests/simulation/test_clients.hpp"
 
 namespace lockstep::testing {
-
-inline std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
-  const char* const text = std::getenv(name);
-  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
-}
 
 /// Calls `run` with `known_seed` and the following seeds, until it returns true to report that its scenario occurred.
 /// Any change to the simulation can move a scenario to other seeds. Update `known_seed` then, to keep the test short.

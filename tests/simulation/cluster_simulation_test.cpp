@@ -306,20 +306,20 @@ TEST_CASE("a follower installs a snapshot while received batches wait for its ex
   require_scenario(119, [](std::uint64_t seed) { return events_with_maintenance(seed).installs_behind_batches > 0; });
 }
 
-/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
-/// limits the run time. `test_case` selects the caller on the command line.
+/// LOCKSTEP_SECONDS limits the run time. `test_case` selects the caller on the command line.
 void run_random_faults(Durability durability, std::string_view test_case) {
   constexpr std::uint64_t default_seeds = 20;
   constexpr std::uint64_t queries_per_seed = 40;
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
-  const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", default_seeds);
+  const Seeds seeds = chosen_seeds(default_seeds);
+  const std::uint64_t first = seeds.front();
   SeedProgress progress(from_environment("LOCKSTEP_SECONDS", 0));
   CampaignStats sum;
   std::uint64_t run = 0;
   // The number of queries varies widely between seeds, so a short run continues until it has enough.
-  const auto lacks_queries = [&] { return one == 0 && run < default_seeds && sum.queries <= queries_per_seed * run; };
-  for (; (run < seeds || lacks_queries()) && !progress.is_over(); ++run) {
+  const auto lacks_queries = [&] {
+    return seeds.size() > 1 && run < default_seeds && sum.queries <= queries_per_seed * run;
+  };
+  for (; (run < seeds.size() || lacks_queries()) && !progress.is_over(); ++run) {
     // Odd seeds enable snapshots and pruning.
     ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often,
                              durability);
@@ -332,7 +332,7 @@ void run_random_faults(Durability durability, std::string_view test_case) {
     progress.report(run + 1);
   }
   MESSAGE(run, " seeds: ", sum.text());
-  if (one != 0) return;  // Skip the minimum request counts, which a single seed may not reach.
+  if (seeds.size() == 1) return;  // Skip the minimum request counts, which a single seed may not reach.
   CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > queries_per_seed * run);
   CHECK(sum.maintenance.changes >= run / 2);
@@ -406,9 +406,8 @@ std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
 }
 
 TEST_CASE("after a power cut of a majority, durability write resumes on one history and reports the possible loss") {
-  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
   std::uint64_t lost_batches = 0;
-  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 20); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(20)) {
     CAPTURE(seed);
     lost_batches += cut_power_of_majority(seed, seed % 4 < 2 ? 3 : 2);
   }

@@ -624,11 +624,8 @@ constexpr std::array required_counts{"full_links",
                                      "tallies_upgraded",
                                      "spent_budgets"};
 
-/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
 TEST_CASE("the guarantees hold when features meet") {
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
-  const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 100);
+  const Seeds seeds = chosen_seeds(100);
   if (!http::WebSockets::is_available()) report_skip("lockstep was built without wslay, so no seed uses WebSocket");
   if (!require_signed_tokens()) report_skip("lockstep was built without libjose, so no seed uses signed tokens");
 
@@ -639,34 +636,35 @@ TEST_CASE("the guarantees hold when features meet") {
     const std::string violation = run_seed(seed, has, coverage);
     CHECK_MESSAGE(violation.empty(), violation);
   };
-  for (std::uint64_t seed = first; seed != first + seeds; ++seed) check_seed(seed);
+  for (const std::uint64_t seed : seeds) check_seed(seed);
 
   Totals& totals = coverage.totals;
   const Overlaps::Pair rarest = coverage.overlaps.rarest();
-  MESSAGE(seeds, " seeds: ", text_of(totals), "; the rarest overlap is that of ", rarest.names, ", in ", rarest.seeds);
-  if (seeds < 100) return;
-  CHECK(rarest.seeds >= seeds / 100);
-  CHECK(totals["answers"] > 100 * seeds);
-  if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
+  MESSAGE(seeds.size(), " seeds: ", text_of(totals), "; the rarest overlap is that of ", rarest.names, ", in ",
+          rarest.seeds);
+  if (seeds.size() < 50) return;
+  CHECK(totals["answers"] > 100 * seeds.size());
+  if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds.size());
+
+  if (seeds.size() < 100) return;
+  CHECK(rarest.seeds >= seeds.size() / 100);
 
   // Some scenarios occur only once or twice in 100 seeds, so further seeds look for those that are missing.
   const auto has_occurred = [&](const char* count) { return totals[count] > 0; };
   for (std::uint64_t more = 0; more != 300 && !std::ranges::all_of(required_counts, has_occurred); ++more)
-    check_seed(first + seeds + more);
+    check_seed(seeds.back() + 1 + more);
   for (const char* count : required_counts) CHECK_MESSAGE(has_occurred(count), std::string(count));
 }
 
 const Features skips_amid_faults = Features().set(confirmed_skips).set(kills).set(network_faults);
 
 TEST_CASE("after a confirmed skip, only the results in its break change, and each journal replays to its hashes") {
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
-  const std::uint64_t first = one != 0 ? one : 201;
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 15);
+  const Seeds seeds = chosen_seeds(15, 201);
 
   Coverage coverage;
-  for (std::uint64_t seed = first; seed != first + seeds; ++seed)
+  for (const std::uint64_t seed : seeds)
     CHECK_MESSAGE(run_seed(seed, skips_amid_faults, coverage) == "", "LOCKSTEP_SEED=", seed);
-  if (one == 0) CHECK(coverage.totals["skips_with_breaks"] > 0);
+  if (seeds.size() > 1) CHECK(coverage.totals["skips_with_breaks"] > 0);
 }
 
 TEST_CASE("the break of a skip includes an earlier break that covers its batch") {

@@ -29,8 +29,7 @@ TEST_CASE("an acknowledged request that times out in a replay is not skipped") {
 
 TEST_CASE("the hashes from before a confirmed skip fence no member that has the skip") {
   using enum ThirdMember;
-  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
-  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 3); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(3)) {
     for (const ThirdMember third : {is_connected, is_down, is_fenced, has_no_crash}) {
       const CrashOutcome outcome = run_confirmed_skip(seed, third);
       CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ", third member ", third, ": ", outcome.trace);
@@ -40,7 +39,7 @@ TEST_CASE("the hashes from before a confirmed skip fence no member that has the 
 
 TEST_CASE("a confirmation on a stopped member lapses if its journal lacks an acknowledged request") {
   using enum MissedRequests;
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 3); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(3)) {
     for (const MissedRequests missed : {none, after_its_log, within_its_log}) {
       const CrashOutcome outcome = run_offline_skip(seed, missed);
       CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ", missed requests ", missed, ": ", outcome.trace);
@@ -49,29 +48,28 @@ TEST_CASE("a confirmation on a stopped member lapses if its journal lacks an ack
 }
 
 TEST_CASE("a member that was down before a crash neither halts the cluster, nor executes what it skips") {
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 8); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(8)) {
     const CrashOutcome outcome = run_absent_member(seed);
     CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ": ", outcome.trace);
   }
 }
 
 TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
-  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 5);
+  const Seeds seeds = chosen_seeds(5);
   CrashStats sum;
-  for (std::uint64_t seed = first; seed < first + seeds; ++seed) {
+  for (const std::uint64_t seed : seeds) {
     const CrashOutcome outcome = run_crash_campaign(seed);
-    CHECK_MESSAGE(outcome.broken.empty(), outcome.trace, "repeat with: LOCKSTEP_FIRST_SEED=", seed,
-                  " LOCKSTEP_SEEDS=1 ./dev test crash_simulation");
+    CHECK_MESSAGE(outcome.broken.empty(), outcome.trace, "repeat with: LOCKSTEP_SEED=", seed,
+                  " ./dev test crash_simulation");
     sum.results += outcome.stats.results;
     sum.skipped += outcome.stats.skipped;
     sum.crashes += outcome.stats.crashes;
     sum.repairs += outcome.stats.repairs;
   }
   std::puts(fmt::format("{} seeds: {} results checked, {} crashes, {} requests skipped, {} halts ended by the operator",
-                        seeds, sum.results, sum.crashes, sum.skipped, sum.repairs)
+                        seeds.size(), sum.results, sum.crashes, sum.skipped, sum.repairs)
                 .c_str());
-  if (seeds >= 40) CHECK((sum.skipped != 0 && sum.repairs != 0));
+  if (seeds.size() >= 40) CHECK((sum.skipped != 0 && sum.repairs != 0));
 }
 
 }  // namespace lockstep::crash_simulation_test

@@ -38,7 +38,7 @@ struct ServingCluster {
 };
 
 TEST_CASE("a leader whose process ends is replaced long before the election timeout, without a split vote") {
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 6); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(6)) {
     CAPTURE(seed);
     ServingCluster cluster(seed % 2 == 0 ? 5 : 3, seed, /*has_one_address=*/seed % 3 == 0);
     const std::uint32_t old_leader = cluster.leader();
@@ -73,7 +73,7 @@ TEST_CASE("a leader whose host is silent is replaced only after the election tim
 }
 
 TEST_CASE("resets of connections depose no leader") {
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 2); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(2)) {
     CAPTURE(seed);
     ServingCluster cluster(seed % 2 == 0 ? 5 : 3, seed);
     const consensus::Term term = cluster.term();

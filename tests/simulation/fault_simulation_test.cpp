@@ -341,10 +341,9 @@ class Cell {
 
 /// Calls `check` for each seed, with a standalone node (size 0) and with three members.
 void for_each_run(const std::function<void(std::uint32_t size, std::uint64_t seed)>& check) {
-  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
-  for (std::uint64_t seed = first; seed != first + from_environment("LOCKSTEP_SEEDS", 1); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(1)) {
     for (const std::uint32_t size : {0U, 3U}) {
-      INFO("size ", size, "; repeat with: LOCKSTEP_FIRST_SEED=", seed);
+      INFO("size ", size, "; repeat with: LOCKSTEP_SEED=", seed);
       check(size, seed);
     }
   }

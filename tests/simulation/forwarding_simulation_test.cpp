@@ -12,7 +12,7 @@ using namespace lockstep::testing;
 
 TEST_CASE("clients of a load balancer lose and repeat nothing under crashes and partitions") {
   std::uint64_t forwarded_replies = 0;
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 6); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(6)) {
     CAPTURE(seed);
     SimulatedMembers members(campaign_application(), 0, seed);
     members.before_starts([&members](NodeConfig& config) { put_behind_one_address(members, config); });

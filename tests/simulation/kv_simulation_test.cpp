@@ -93,9 +93,7 @@ void run_seed(std::uint64_t seed) {
 }
 
 TEST_CASE("after a power cut the node has every acknowledged write") {
-  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
-  if (const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0); one != 0) return run_seed(one);
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 24); ++seed) run_seed(seed);
+  for (const std::uint64_t seed : chosen_seeds(24)) run_seed(seed);
 }
 
 TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writes") {

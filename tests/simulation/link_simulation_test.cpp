@@ -14,9 +14,9 @@ NodeStatus leader_status(SimulatedMembers& members) {
 }
 
 TEST_CASE("groups that are restored to one time conserve money, although their clocks differ") {
-  const std::uint64_t restores = from_environment("LOCKSTEP_SEEDS", 20);
+  const Seeds seeds = chosen_seeds(20);
   std::uint64_t with_open_calls = 0;
-  for (std::uint64_t seed = 1; seed <= restores; ++seed) {
+  for (const std::uint64_t seed : seeds) {
     CAPTURE(seed);
     LinkedGroups linked(seed, seed % 2 == 0 ? 40ms : -40ms);
     REQUIRE(linked.run_until([&] { return linked.relays[0]->relay.status(1).received_calls != 0; }));
@@ -40,7 +40,7 @@ TEST_CASE("groups that are restored to one time conserve money, although their c
     linked.drain();
     REQUIRE_MESSAGE(linked.violation().empty(), linked.violation());
   }
-  CHECK(with_open_calls > restores / 2);
+  CHECK(with_open_calls > seeds.size() / 2);
 }
 
 TEST_CASE("a link stops if only one group is restored, and works again once both are") {
@@ -71,7 +71,7 @@ TEST_CASE("a link stops if only one group is restored, and works again once both
 
 TEST_CASE("an operator resumes a link after one group was restored, and no call runs twice") {
   std::uint64_t in_doubt = 0;
-  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 6); ++seed) {
+  for (const std::uint64_t seed : chosen_seeds(6)) {
     CAPTURE(seed);
     LinkedGroups linked(seed, 0ms, 2);
     REQUIRE(linked.run_until([&] { return linked.relays[0]->relay.status(1).received_calls > 20; }));

@@ -132,14 +132,9 @@ class Campaign {
 };
 
 TEST_CASE("every request runs once despite retries and power cuts") {
-  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
-  if (const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0); one != 0) {
-    Campaign(one).run();
-    return;
-  }
-  const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 30);
+  const Seeds seeds = chosen_seeds(30);
   Campaign::Totals whole;
-  for (std::uint64_t seed = 1; seed <= seeds; ++seed) {
+  for (const std::uint64_t seed : seeds) {
     INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
          " -tc='every request runs once*'");
     const Campaign::Totals totals = Campaign(seed).run();
@@ -147,14 +142,16 @@ TEST_CASE("every request runs once despite retries and power cuts") {
     whole.unknown += totals.unknown;
     whole.resumed += totals.resumed;
   }
+  if (seeds.size() == 1) return;
+
   // Check that the runs exercised session resumption and expiry.
-  CHECK(whole.replied > 100 * seeds);
-  CHECK(whole.resumed > 3 * seeds);
+  CHECK(whole.replied > 100 * seeds.size());
+  CHECK(whole.resumed > 3 * seeds.size());
   CHECK(whole.unknown > 0);
 }
 
 TEST_CASE("a client tolerates replies that arrive after its session has expired") {
-  require_scenario(63, [](std::uint64_t seed) {
+  require_scenario(89, [](std::uint64_t seed) {
     Campaign campaign(seed);
     campaign.slow_down_disk();
     return campaign.run().late_replies > 0;

@@ -233,12 +233,10 @@ void inject_shadow_fault(ShadowedCluster& cluster, std::mt19937_64& random) {
   }
 }
 
-/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds.
 TEST_CASE("under random faults, a shadow compares each committed batch once or counts it as uncompared") {
-  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 12);
+  const Seeds seeds = chosen_seeds(12);
   std::uint64_t compared = 0, differences = 0, crashes = 0, incomplete = 0;
-  for (std::uint64_t seed = std::max<std::uint64_t>(one, 1), left = seeds; left != 0; ++seed, --left) {
+  for (const std::uint64_t seed : seeds) {
     INFO("reproduce with: LOCKSTEP_SEED=", seed);
     std::mt19937_64 random(seed);
     ShadowedCluster cluster({.seed = seed, .reads_backup = seed % 2 == 0, .snapshot_every_bytes = 100'000});
@@ -269,9 +267,9 @@ TEST_CASE("under random faults, a shadow compares each committed batch once or c
     crashes += cluster.findings.batches["crash"].size();
     incomplete += outcome ? 0U : 1U;
   }
-  MESSAGE(fmt::format("{} seeds: {} batches compared, {} differences, {} crashes, {} runs incomplete", seeds, compared,
-                      differences, crashes, incomplete));
-  if (seeds < 12) return;
+  MESSAGE(fmt::format("{} seeds: {} batches compared, {} differences, {} crashes, {} runs incomplete", seeds.size(),
+                      compared, differences, crashes, incomplete));
+  if (seeds.size() < 12) return;
   CHECK(differences > 0);
   CHECK(crashes > 0);
   CHECK(incomplete > 0);

@@ -247,9 +247,8 @@ TEST_CASE("an upgrade counts all the memory that a member uses") {
 
 TEST_CASE("an upgrade survives the crash of one member or all, or an election, at each step") {
   // Each seed runs two upgrades, so 18 seeds cover all 36 combinations of step and fault.
-  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
-  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 18); ++seed) {
-    INFO("reproduce with: LOCKSTEP_SEEDS=1 LOCKSTEP_FIRST_SEED=", seed);
+  for (const std::uint64_t seed : chosen_seeds(18)) {
+    INFO("reproduce with: LOCKSTEP_SEED=", seed);
     std::mt19937_64 random(seed);
     Rollout rollout(seed);
     upgrade_with_fault(rollout, 2, seed, random);

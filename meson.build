@@ -91,8 +91,8 @@ endif
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')
 
-# lockstep writes to the internals of libraft (cluster/consensus/raft_library.hpp), so it links only the pinned source. A shared
-# library could be replaced after the build.
+# lockstep writes to the internals of libraft (cluster/consensus/raft_library.hpp), so it links only the pinned source.
+# A shared library could be replaced after the build.
 subprojects = meson.global_source_root() / 'subprojects'
 run_command('scripts/install/fetch_libraft.sh', subprojects, get_option('wrap_mode') == 'nodownload' ? '--offline' : [],
   check: false)

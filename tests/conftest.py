@@ -84,7 +84,7 @@ def pytest_terminal_summary(terminalreporter):
 
 
 def pytest_sessionfinish(session, exitstatus):
-    """Exits with 77 if every test was skipped. Meson and tests/torture.sh report that status as a skip."""
+    """Exits with 77 if every test was skipped. Meson reports that status as a skip."""
     results = session.config.pluginmanager.get_plugin("terminalreporter").stats
     if exitstatus == pytest.ExitCode.OK and "skipped" in results and "passed" not in results:
         session.exitstatus = 77

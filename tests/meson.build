@@ -14,7 +14,7 @@ pytest_env = {'TEST_BUILD': meson.project_build_root(), 'CXX': ' '.join(compiler
 
 # By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
-add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])
+add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'], exclude_suites: ['torture', 'torture_short'])
 fill_heap = ['MALLOC_PERTURB_=165']
 # The sanitizers have their own operator new[].
 lazy_fill_dep = get_option('b_sanitize') != 'none' ? [] : declare_dependency(
@@ -116,6 +116,7 @@ if not get_option('unit_only')
   test('toolchain', python, args: [pytest, files('toolchain_test.py')], suite: 'source')
   test('build_progress', python, args: [pytest, files('build_progress_test.py')], suite: 'source')
   test('launcher', python, args: [pytest, files('launcher_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 300)
+  test('runner', python, args: [pytest, files('runner_test.py')], suite: 'end_to_end', timeout: 300)
   test('stages', python, args: [pytest, files('stages_test.py')], suite: 'end_to_end', timeout: 300)
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
     suite: 'end_to_end_rest', timeout: 300, priority: 10)
@@ -128,5 +129,8 @@ if not get_option('unit_only')
   subdir('golden')
   subdir('kubernetes')
   subdir('one_file')
+  if not sanitized
+    subdir('torture')
+  endif
   subdir('vm')
 endif

@@ -1,15 +1,6 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Reads Meson's descriptions of tests, for ./dev.
+"""Reads Meson's descriptions of the tests and their results, for runner.py."""
 
-usage: meson_tests.py names BUILD FILE        prints the tests that run FILE, one per line
-       meson_tests.py program BUILD FILE      prints the ninja target of the program that has only FILE, if there is one
-       meson_tests.py run BUILD PROGRAM ARGUMENT...   runs such a program
-       meson_tests.py needs NAME...           prints what must be installed for these tests, one per line; see NEEDS
-       meson_tests.py targets BUILD WORD...   prints the ninja targets of each SUITE and each --test NAME, one per line
-       meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each skipped or flaky case, each ended by a NUL"""
-
-import argparse
 import json
 import os
 import re
@@ -30,7 +21,7 @@ STAGE_OF_SUITE = {
     "vm": "vm",
     "kubernetes": "kubernetes",
 }
-SUITES = set(STAGE_OF_SUITE)
+SUITES = {*STAGE_OF_SUITE, "torture", "torture_short"}
 
 CONDITION_ROLES = "conditions_standalone conditions_leader conditions_follower conditions_learner"
 
@@ -109,32 +100,34 @@ def targets_with(file, build):
     return [target for target in introspect(build, "targets") if path in map(os.path.normpath, sources_of(target))]
 
 
-def print_names(build, file):
+def names_of(build, file):
+    """Returns the tests of ./dev test that run `file`."""
     programs = {target["filename"][0] for target in targets_with(file, build)} | {os.path.realpath(file)}
-    names = [test["name"] for test in introspect(build, "tests") if programs & set(map(os.path.normpath, test["cmd"]))]
+    names = [test["name"] for test in staged_tests(build) if programs & set(map(os.path.normpath, test["cmd"]))]
     if not names:
         sys.exit(f"no test runs {file}; pass a test file that a meson.build lists, or a name from ./dev test --list")
-    print(*names, sep="\n")
+    return names
 
 
-def print_program(build, file):
-    """See one_file/meson.build."""
-    for target in targets_with(file, build):
-        if target["name"].endswith(f"-{Path(file).stem}"):
-            print(ninja_name(target, build))
+def program_of(build, file):
+    """Returns the ninja target of the program that has only `file`, or None. See one_file/meson.build."""
+    targets = [target for target in targets_with(file, build) if target["name"].endswith(f"-{Path(file).stem}")]
+    return ninja_name(targets[0], build) if targets else None
 
 
-def run_program(build, program, *arguments):
-    path = Path(build, program).resolve()
-    test = next(test for test in introspect(build, "tests") if test["name"] == path.name.partition("-")[0])
-    os.chdir(test["workdir"] or build)
-    os.execve(path, [path, *arguments], os.environ | test["env"])
+def test_of(build, program):
+    """Returns the test in whose directory and environment such a program runs."""
+    return next(test for test in introspect(build, "tests") if test["name"] == Path(program).name.partition("-")[0])
 
 
-def print_needs(*selected):
-    for needs, names in NEEDS.items():
-        if set(selected) & set(names.split()):
-            print(*needs.split(), sep="\n")
+def needs_of(selected):
+    """Returns what must be installed for the tests with these names."""
+    return [word for needs, names in NEEDS.items() if set(selected) & set(names.split()) for word in needs.split()]
+
+
+def staged_tests(build):
+    """Leaves out the tests of ./dev torture."""
+    return [test for test in introspect(build, "tests") if suites_of(test) & set(STAGE_OF_SUITE)]
 
 
 def suites_of(test):
@@ -153,48 +146,33 @@ def check_names(tests, selected):
         sys.exit(f"there is no test named {', '.join(sorted(unknown))}; correct NEEDS in tests/meson_tests.py")
 
 
-def print_targets(build, *words):
-    parser = argparse.ArgumentParser(prog="meson_tests.py targets BUILD")
-    parser.add_argument("suites", nargs="*")
-    parser.add_argument("--test", action="append", default=[], dest="names")
-    selected = parser.parse_intermixed_args(words)
+def targets_of(build, suites, names):
+    """Returns the ninja targets that the tests of these suites, and those with these names, need."""
     tests = introspect(build, "tests")
-    check_names(tests, selected.names)
+    check_names(tests, names)
+
     needed = set()
     for test in tests:
         if not suites_of(test) & SUITES:
             sys.exit(
                 f"./dev would never run the test {test['name']}; give it one of the suites {', '.join(sorted(SUITES))}"
             )
-        if test["name"] in selected.names or suites_of(test) & set(selected.suites):
+        if test["name"] in names or suites_of(test) & set(suites):
             needed.update(test["depends"])
-    for target in introspect(build, "targets"):
-        if target["id"] in needed:
-            print(ninja_name(target, build))
+    return [ninja_name(target, build) for target in introspect(build, "targets") if target["id"] in needed]
 
 
-def print_results(log):
+def outcomes_in(log):
+    """Yields (result, text) for each test in Meson's JSON log, and for each skipped or flaky case."""
     for test in map(json.loads, Path(log).read_text().splitlines()):
         output = test.get("stdout", "") + test.get("stderr", "")
         # The start of the error lets the end of a long log show the cause.
         errors = [line[:200] for line in re.findall(r"(?m)^(?:E  |.*ERROR: ).*", output)[:8]]
         skipped_cases = re.findall(r"(?m)^SKIPPED ([^(].*)", output)
         for case in skipped_cases:
-            print("SKIP", f"{test['name']}: {case}", end="\0")
+            yield "SKIP", f"{test['name']}: {case}"
         if test["result"] != "SKIP" or not skipped_cases:
-            print(test["result"], "\n  ".join([f"{test['name']} ({test['result']})", *errors]), end="\0")
+            yield test["result"], "\n  ".join([f"{test['name']} ({test['result']})", *errors])
         # See pytest_terminal_summary in conftest.py.
         for report in re.findall(r"(?ms)^FLAKY .*?^END OF FLAKY$", output):
-            print(report.replace("\0", "").removesuffix("END OF FLAKY"), end="\0")
-
-
-if __name__ == "__main__":
-    commands = {
-        "names": print_names,
-        "program": print_program,
-        "run": run_program,
-        "needs": print_needs,
-        "targets": print_targets,
-        "results": print_results,
-    }
-    commands[sys.argv[1]](*sys.argv[2:])
+            yield "FLAKY", report.removesuffix("END OF FLAKY").rstrip()

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from fnmatch import fnmatch
 
-from meson_tests import STAGE_OF_SUITE, introspect, suites_of
+from meson_tests import STAGE_OF_SUITE, staged_tests, suites_of
 from passes import ROOT, git_paths, is_test_script, scripts_run_by, source_paths
 
 # In these patterns, * also matches a slash. A pattern that starts with ! excludes its files.
@@ -57,7 +57,7 @@ def matches(path, patterns):
 def stages_of_scripts(build):
     """Maps each Python file of the tests to the stages that run it."""
     stages, paths = {}, source_paths()
-    for test in introspect(build, "tests"):
+    for test in staged_tests(build):
         for script in scripts_run_by(test["cmd"], paths):
             stages.setdefault(script, set()).update(STAGE_OF_SUITE[suite] for suite in suites_of(test))
     return stages

@@ -3,7 +3,6 @@
 
 import json
 import os
-import re
 import sys
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 from checkout import Checkout
 from meson_tests import STAGE_OF_SUITE
 from node import capture, run
-from programs import root
+from runner import STAGES
 from stages import NEEDED_BY
 
 ALWAYS = {"format", "default"}
@@ -61,8 +60,7 @@ def runs(checkout, name, **options):
 
 
 def test_every_stage_of_dev_can_be_selected():
-    functions = set(re.findall(r"(?m)^test_(\w+)\(\)", (root / "dev").read_text())) - {"packages", "one", "coverage"}
-    assert {name.replace("_", "-") for name in functions} == set(NEEDED_BY) >= set(STAGE_OF_SUITE.values())
+    assert set(STAGES) - {"one", "coverage"} == set(NEEDED_BY) >= set(STAGE_OF_SUITE.values())
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from meson_tests import NEEDS, PREPARED_BY_DEV
+from meson_tests import NEEDS, PREPARED_BY_DEV, outcomes_in
 from node import capture, run
 from programs import root
 
@@ -83,5 +83,4 @@ def test_the_needs_of_the_tests_agree_with_the_package_list():
 
 def test_a_skipped_case_of_a_passing_test_is_counted():
     Path("log").write_text(json.dumps({"name": "io", "result": "OK", "stdout": "SKIPPED a ring wakes: no io_uring\n"}))
-    results = run(f"{root}/tests/meson_tests.py", "results", "log").split("\0")
-    assert results == ["SKIP io: a ring wakes: no io_uring", "OK io (OK)", ""]
+    assert list(outcomes_in("log")) == [("SKIP", "io: a ring wakes: no io_uring"), ("OK", "io (OK)")]

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Faults on real clusters. ./dev torture runs the long campaigns.
-executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: '../programs/poison',
+faulty_kv = executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: '../programs/poison',
   dependencies: [kv_dep, tools_dep, actor_pch_dep], build_by_default: false)
 
 test('linearizable', python, args: [pytest, files('linearizable_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 900)

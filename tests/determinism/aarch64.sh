@@ -31,7 +31,7 @@ unit() {
 unit actors actors/src/*.cpp actors/src/!(links)/!(state_view|upgrade_plan).cpp
 unit journal base/!(coverage).cpp journal/{disk,format,read}/*.cpp journal/{repair/skips,snapshot/snapshots}.cpp
 # A flattened function inlines all that it can see, which takes very long if that includes the code of fmt's callers.
-execution=(runtime/{execution,executor,queries}/**/*.cpp)
+execution=(runtime/{apply,executor,queries}/**/*.cpp)
 mapfile -t flattened < <(grep -l gnu::flatten "${execution[@]}")
 mapfile -t others < <(grep -L gnu::flatten "${execution[@]}")
 for source in "${flattened[@]}"; do unit "$(basename "$source" .cpp)" "$source"; done

@@ -47,6 +47,30 @@ def wait_for(description, condition):
     return result
 
 
+def read_cpu_ticks():
+    """Returns the first eight times in the line `cpu` of proc_stat(5): user, nice, system, idle, iowait and so on."""
+    return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+
+
+def describe_load(earlier_ticks, later_ticks):
+    """Returns a warning if other work took over a quarter of the CPU time between two readings, or else None."""
+    ticks = [later - earlier for earlier, later in zip(earlier_ticks, later_ticks)]
+    busy_percent = 100 - 100 * (ticks[3] + ticks[4]) // sum(ticks) if sum(ticks) else 0
+    if busy_percent <= 25:
+        return None
+    return (
+        f"Warning: other work is using {busy_percent}% of this machine's CPU time, so the times and rates below say little\n"
+        "about lockstep. The checks are still valid. For figures, run the demo again on an idle machine."
+    )
+
+
+def warn_if_busy():
+    earlier_ticks = read_cpu_ticks()
+    time.sleep(0.5)
+    if warning := describe_load(earlier_ticks, read_cpu_ticks()):
+        print(bold(warning))
+
+
 def end_with_parent():
     pr_set_pdeathsig = 1
     ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGTERM)

@@ -11,7 +11,7 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from demo import LocalCluster, heading, lockstep, run_demo, verdict, wait_for
+from demo import LocalCluster, heading, lockstep, run_demo, verdict, wait_for, warn_if_busy
 
 # `bench` uses the accounts below 100,000. An account belongs to the branch with its number modulo 16.
 PAYER, PAYEE = 200_000, 200_003
@@ -138,6 +138,7 @@ def main():
     parser.add_argument("--keep", action="store_true")
     parser.add_argument("--free-ports", action="store_true")  # For readme_test.py.
     options = parser.parse_args()
+    warn_if_busy()
     heading("1. Start a three-node cluster")
     print("Each node runs the bank example. A request is acknowledged once two nodes have synced it to disk.")
     bank = LocalCluster(options.build, "bank", outlives_demo=options.keep, free_ports=options.free_ports)

@@ -37,3 +37,17 @@ def test_the_estimate_follows_the_speed_of_the_host():
     assert describe(total_s=720, finished_s=280, elapsed_s=180, jobs=2) == "50%, about 3 min left"
     assert describe(total_s=720, finished_s=280, elapsed_s=540, jobs=2) == "50%, about 9 min left"
     assert describe(total_s=720, finished_s=719, elapsed_s=540, jobs=2) == "99%, less than a minute left"
+
+
+def test_the_longest_unit_starts_first(tmp_path):
+    directory = tmp_path / "build"
+    directory.mkdir()
+    statements = ["rule cc\n  command = echo $out >>started && touch $out\n  description = Compiling C++ object $out"]
+    for name, size in {"short": 100, "long": 90_000, "medium": 5000}.items():
+        (tmp_path / f"{name}.cpp").write_text(" " * size)
+        (directory / f"{name}-unity0.cpp").write_text(f"#include <../{name}.cpp>\n")
+        statements.append(f"build {name}-unity0.cpp.o: cc")
+    (directory / "build.ninja").write_text("\n\n".join(statements) + "\n")
+
+    subprocess.run([PROGRESS, directory, "1"], check=True)
+    assert [line.partition("-")[0] for line in (directory / "started").read_text().split()] == ["long", "medium", "short"]

@@ -6,7 +6,9 @@ usage: progress.py BUILD JOBS TARGET...
 
 The steps of a unity build take between milliseconds and minutes, so their number says little. The estimate therefore
 guesses each step's time from the size of its sources, and scales that by the speed of the steps that have finished.
-On a terminal, the line is redrawn every second. Elsewhere, it is printed once a minute."""
+On a terminal, the line is redrawn every second. Elsewhere, it is printed once a minute.
+
+The longest steps start first, so that no core is idle while the last of them ends."""
 
 import re
 import subprocess
@@ -34,6 +36,20 @@ def guess_seconds(build, output):
         source.stat().st_size for source in sources if source.is_file() and build not in source.resolve().parents
     )
     return SECONDS_PER_STEP + SECONDS_PER_SOURCE_BYTE * size
+
+
+def write_longest_first(build, guesses):
+    """Writes a copy of build.ninja in which the longest steps come first, and returns its name.
+    ninja starts the steps that are ready in the order of the file. Every unit waits for a precompiled header."""
+
+    def rank(statement):
+        output = re.match(r"build ([^:]+):|", statement)[1] or ""
+        is_unit = output in guesses and not output.startswith("base/pch/")
+        return (1, -guesses[output]) if is_unit else (0, 0)
+
+    statements = (build / "build.ninja").read_text().split("\n\n")
+    (build / "longest_first.ninja").write_text("\n\n".join(sorted(statements, key=rank)) + "\n")
+    return "longest_first.ninja"
 
 
 def describe(total_s, finished_s, elapsed_s, jobs):
@@ -71,6 +87,7 @@ def main():
     command = ["ninja", "-C", str(build), f"-j{jobs}", *targets]
     planned = subprocess.run([*command, "-n"], capture_output=True, text=True).stdout
     guesses = {output: guess_seconds(build.resolve(), output) for output in COMPILE_STEP.findall(planned)}
+    command += ["-f", write_longest_first(build, guesses)]
 
     started = time.monotonic()
     with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT) as ninja:

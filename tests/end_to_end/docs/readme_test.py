@@ -4,6 +4,7 @@ end-to-end tests."""
 
 import os
 import re
+import runpy
 import signal
 import sys
 from pathlib import Path
@@ -40,6 +41,13 @@ def test_requests_run_exactly_once_through_a_failover_and_replay_to_equal_hashes
     # Scheduling delays must not trigger elections.
     os.environ.update(LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
     run_demo("failover.py", "--requests", "50000", "--free-ports")
+
+
+def test_the_demo_warns_only_on_a_busy_machine():
+    describe_load = runpy.run_path(f"{root}/demos/demo.py")["describe_load"]
+    start = [1000] * 8
+    assert describe_load(start, [1010, 1000, 1005, 1080, 1005, 1000, 1000, 1000]) is None
+    assert "using 60%" in describe_load(start, [1030, 1000, 1000, 1040, 1000, 1000, 1000, 1030])
 
 
 def test_explore_follows_a_race_to_its_line():

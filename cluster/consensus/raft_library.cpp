@@ -105,7 +105,8 @@ RaftEntries::RaftEntries(std::span<const Entry> entries) : size_(static_cast<uns
       std::memcpy(at, &entry.descriptor, length);
     } else if (entry.kind == EntryKind::membership) {
       length = membership->bytes().len;
-      std::memcpy(at, membership++->bytes().base, length);
+      std::memcpy(at, membership->bytes().base, length);
+      ++membership;
     } else {
       std::memset(at, 0, length);
     }

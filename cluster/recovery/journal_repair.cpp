@@ -153,7 +153,10 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
     // * An uncommitted batch is trusted only if this reply ends with that hash.
     const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
-    if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
+    if (!(is_intact && is_committed) && !is_proven) {
+      tried_peers_.insert(peer);
+      return;
+    }
     if (!matches_chain(*batch.header)) {
       if (has_end)
         fall_back(fmt::format("a peer's committed batch {} conflicts with the local journal", batch.header->index));

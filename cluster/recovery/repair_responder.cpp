@@ -102,10 +102,13 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
     context_.peers.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(reply->body)));
   };
 
-  if (wanted.last < wanted.first)
-    read(), send();  // The peer wants only the status.
-  else if (context_.may_read_for_peer())
+  const bool wants_only_status = wanted.last < wanted.first;
+  if (wants_only_status) {
+    read();
+    send();
+  } else if (context_.may_read_for_peer()) {
     context_.writer.run_in_background(read, send);
+  }
   if ((wanted.flags & batch_fetch_snapshot) != 0) snapshots_.offer_to(peer);
 }
 

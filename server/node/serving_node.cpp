@@ -589,7 +589,10 @@ Result<void> ServingNode::stop() {
   if (!started_) return {};
   started_ = false;
   rescue_.finish();
-  files_ ? stop_threads() : close_journal();
+  if (files_)
+    stop_threads();
+  else
+    close_journal();
   if (bundles_) bundles_->stop();
   upgrades_->stop();
 
@@ -615,8 +618,7 @@ Result<void> ServingNode::stop() {
   if (const Result<void> kept = keep_only_copy(); !kept)
     log(LogLevel::error, "node",
         "cannot keep a copy of the corrupt state: {}; remove that cause, and the node then rebuilds its state; a "
-        "restart "
-        "discards the corrupt state",
+        "restart discards the corrupt state",
         kept.error().message);
   return recorded;
 }

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 test('readme', python, args: [pytest, files('docs' / 'readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
-  depends: [bank, cards, cards_fixed, ledgers, ledger_client, broker, regions])
+  depends: [bank, cards, cards_fixed, ledgers, ledger_client, broker, regions, wallets])
 
 # Each other FOLDER/NAME_test.py, with the programs that it runs. The test is named NAME.
 end_to_end = {

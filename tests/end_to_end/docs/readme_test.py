@@ -13,7 +13,7 @@ import pytest
 
 from backups import BackupRun, end_of
 from node import Process, capture, run, wait_until
-from programs import bank, build, compiler, regions, root
+from programs import bank, build, compiler, regions, root, wallets
 from region_client import region_of
 from support import Dev, journal_records, run_json, send_request, serve
 from transcript import check_curl_commands
@@ -133,3 +133,24 @@ def test_state_that_would_break_determinism_does_not_compile():
 
 def test_the_curl_commands_work():
     check_curl_commands("README.md")
+
+
+def test_blame_prints_what_the_page_shows():
+    with serve(wallets, "data") as node:
+        send_request(node, "Wallet/1", "Deposit", {"cents": 1000})
+        send_request(node, "Wallet/2", "Deposit", {"cents": 40})
+        send_request(node, "Wallet/1", "Pay", {"to": 2, "cents": 250})
+        node.stop()
+
+    def without_positions(text):
+        return re.sub(r"\b(seq|at|session|in|trace) \d[\w:.-]*", r"\1 N", text)
+
+    command, shown = re.search(r"(?s)\$ wallets (.*?)\n(.*?)```", (root / "README.md").read_text()).groups()
+    printed = run(wallets, *command.split()).replace(wallets, "wallets")
+    assert without_positions(printed) == without_positions(shown)
+
+
+def test_no_code_block_scrolls_sideways_on_github():
+    page = (root / "README.md").read_text()
+    blocks = re.findall(r"(?ms)^```.*?^```", page) + re.findall(r"(?m)^    .*", page)
+    assert [line for block in blocks for line in block.splitlines() if len(line) > 90] == []

@@ -2,6 +2,7 @@
 #include "cluster/transport/peer_mesh.hpp"
 
 #include <algorithm>
+#include <cerrno>
 #include <utility>
 
 #include "base/connection_slots.hpp"
@@ -433,16 +434,19 @@ void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
   Peer* const peer = owner(*connection);
   const std::optional<std::size_t> failed_probes = peer != nullptr ? peer->failed_probes : std::nullopt;
   const bool is_rejected = peer != nullptr && connection->connected && !connection->channel->is_open();
-  if (!event.data.empty())
-    log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
-  else if (is_rejected && !failed_probes)
-    log_fault(*connection, "peer rejected the handshake; see its log for the reason");
+  const std::string_view fault(reinterpret_cast<const char*>(event.data.data()), event.data.size());
+  const bool may_be_exit = failed_probes && now_ns_ < peer->probed_since_ns + options_.dial_again_ns;
+  if (!may_be_exit && (is_rejected || !fault.empty()))
+    log_fault(*connection, fault.empty() ? "peer rejected the handshake; see its log for the reason" : fault);
 
   const std::unique_ptr<Connection> ended = detach(*connection);
   if (peer == nullptr || peer->address.node != leader_) return;
 
+  const bool was_accepted = ended->connected || event.error == ECONNRESET;
   if (ended->channel->is_open())
     start_probes(*peer, now_ns_ - ended->created_ns);
+  else if (failed_probes && was_accepted)
+    repeat_probes(*peer);
   else if (failed_probes)
     continue_probes(*peer, *failed_probes + 1, handler);
 }
@@ -450,8 +454,17 @@ void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
 /// A leader that closes each new connection is probed slowly, but still before it dials this node itself.
 void PeerMesh::start_probes(Peer& leader, std::int64_t connection_age_ns) {
   const bool has_lasted = connection_age_ns >= options_.dial_again_ns;
+  leader.probed_since_ns = now_ns_;
   leader.failed_probes = 0;
   leader.dial_at_ns = now_ns_ + (has_lasted ? probe_interval_ns : options_.dial_again_ns / 2);
+}
+
+/// An accepted probe proves nothing. A process that is ending still accepts for a moment, and a healthy leader evicts
+/// handshakes during a flood. Each wait is as long as all earlier ones together.
+void PeerMesh::repeat_probes(Peer& leader) {
+  const std::int64_t wait_ns = std::min(now_ns_ - leader.probed_since_ns, options_.dial_again_ns);
+  leader.failed_probes = 0;
+  leader.dial_at_ns = now_ns_ + wait_ns;
 }
 
 void PeerMesh::continue_probes(Peer& leader, std::size_t failures, PeerHandler& handler) {

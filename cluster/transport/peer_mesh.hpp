@@ -223,6 +223,7 @@ class PeerMesh {
     std::int64_t first_failure_ns = 0;
     std::int64_t lost_ns = 0;                  ///< Time of the last disconnect.
     std::optional<std::size_t> failed_probes;  ///< Set while this node checks whether this leader is gone.
+    std::int64_t probed_since_ns = 0;          ///< When that check began.
     bool is_non_member = false;                ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     bool has_other_libm = false;  ///< As of the last connection.
@@ -255,6 +256,7 @@ class PeerMesh {
   void drop(Connection& connection, const std::string& why);
   void closed(const io::NetworkEvent& event, PeerHandler& handler);
   void start_probes(Peer& leader, std::int64_t connection_age_ns);
+  void repeat_probes(Peer& leader);
   void continue_probes(Peer& leader, std::size_t failures, PeerHandler& handler);
   /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);

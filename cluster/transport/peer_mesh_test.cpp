@@ -261,6 +261,32 @@ TEST_CASE("keepalives preserve idle connections and partitioned connections time
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
+TEST_CASE("a leader that accepts each dial and closes it is not gone, until its host refuses them") {
+  Simulated net(3);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  for (const auto& mesh : net.meshes) mesh->set_local_state({.leader = 2});
+  net.wait([] { return false; }, 1500);
+
+  net.stop(1);
+  io::Network& leader = net.fabric.plug_in(1, "10.0.0.2:2");
+  std::size_t evictions = 0;
+  const auto evict_handshakes = [&] {
+    for (const io::NetworkEvent& event : leader.poll()) {
+      if (event.kind != io::NetworkEventKind::received) continue;
+      leader.close(event.connection);
+      ++evictions;
+    }
+    return false;
+  };
+  net.wait(evict_handshakes, 10'000);
+  CHECK((10 <= evictions && evictions <= 40));
+  CHECK(net.inboxes[0].gone_leaders.empty());
+  CHECK(net.inboxes[2].gone_leaders.empty());
+
+  net.fabric.unplug(1);
+  CHECK(net.wait([&] { return !net.inboxes[0].gone_leaders.empty() && !net.inboxes[2].gone_leaders.empty(); }, 2500));
+}
+
 TEST_CASE("unauthenticated connections are limited and do not lock out members") {
   Simulated net(5);
   net.stop(2);

@@ -89,6 +89,7 @@ runtime_cold_sources = files(
   'io/reactor.cpp',
   'io/sockets.cpp',
   'io/text_files.cpp',
+  'io/tls/certificate_screen.cpp',
   'io/tls/tls_credentials.cpp',
   'log/actor_log.cpp',
   'log/log_writer.cpp',

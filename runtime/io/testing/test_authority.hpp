@@ -37,6 +37,14 @@ class TestAuthority {
     });
     return {path(name), path(name + "-key"), path(name_)};
   }
+  /// Appends a certificate that nothing needs to the chain in `files`. `encoding` is that of its curve: "named_curve"
+  /// or "explicit".
+  void extend_chain(const io::TlsFiles& files, const char* encoding) {
+    const Key key = new_key();
+    EVP_PKEY_set_utf8_string_param(key.get(), "encoding", encoding);
+    const Certificate made = make("unused", key.get(), -day_s, 90 * day_s, "critical,CA:FALSE");
+    write(files.certificate, [&](std::FILE* file) { return PEM_write_X509(file, made.get()); }, "a");
+  }
   /// Issues a certificate and loads it.
   [[nodiscard]] io::TlsCredentials credentials(const std::string& name) {
     auto loaded = io::TlsCredentials::load(issue(name));
@@ -75,8 +83,8 @@ class TestAuthority {
     X509_NAME_add_entry_by_txt(into, "CN", MBSTRING_UTF8, text, -1, -1, 0);
   }
   template <class Print>
-  static void write(const std::string& path, Print print) {
-    std::FILE* const file = std::fopen(path.c_str(), "w");
+  static void write(const std::string& path, Print print, const char* mode = "w") {
+    std::FILE* const file = std::fopen(path.c_str(), mode);
     LOCKSTEP_ASSERT(file != nullptr && print(file) == 1 && std::fclose(file) == 0, "cannot write the test PEM file");
     ::chmod(path.c_str(), S_IRUSR | S_IWUSR);
   }

@@ -184,6 +184,9 @@ Result<void> TlsCredentials::reload() {
                   "OpenSSL must support TLS 1.3");
   files.serves_clients ? configure_for_clients(context) : configure_for_members(context);
   limit_key_exchange(context);
+#ifdef SSL_OP_NO_RX_CERTIFICATE_COMPRESSION
+  SSL_CTX_set_options(context, SSL_OP_NO_RX_CERTIFICATE_COMPRESSION);  // CertificateScreen cannot read such a chain.
+#endif
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context, 0);
   // Let SSL_write() accept part of the data, and let a retry pass the data at a different address.

@@ -7,10 +7,12 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <optional>
 #include <utility>
 
 #include "base/openssl_support.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/io/tls/certificate_screen.hpp"
 
 namespace lockstep::io {
 
@@ -229,6 +231,10 @@ TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, Session& session, std
          serves_clients_ ? "the client does not use TLS" : fmt::format("peer does not use TLS; {}", tls_mismatch_hint));
     return {};
   }
+
+  std::optional<CertificateScreen> screen;
+  if (SSL_is_init_finished(ssl) == 0) screen.emplace(ssl);
+
   session.input = bytes;
   ERR_clear_error();
   std::byte* const into = received_.data() + received_bytes_;
@@ -239,6 +245,10 @@ TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, Session& session, std
     got += static_cast<std::size_t>(result);
   const int state = SSL_get_error(ssl, result);
   session.input = {};
+
+  const std::string_view rejection = screen ? screen->rejection() : "";
+  screen.reset();
+
   const bool ends_handshake = session.in_client_handshake && (got != 0 || SSL_is_init_finished(ssl) != 0);
   if (ends_handshake) session.in_client_handshake = false;
   received_bytes_ += got;
@@ -249,7 +259,7 @@ TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, Session& session, std
   else if (state == SSL_ERROR_ZERO_RETURN)
     network_.close(id);
   else
-    fail(id, session, reason(ssl));
+    fail(id, session, rejection.empty() ? reason(ssl) : fmt::format("peer certificate rejected: {}", rejection));
   return {{into, got}, ends_handshake};
 }
 

@@ -177,6 +177,30 @@ TEST_CASE("a certificate from another CA is rejected and both sides report the r
   }
 }
 
+TEST_CASE("a chain that could take long to decode is rejected, although its own certificate is valid") {
+  struct Row {
+    const char* encoding;
+    int more_certificates;
+    const char* reason;
+  };
+  Nodes nodes;
+
+  for (const Row& row : {Row{"explicit", 1, "explicit curve"}, {"named_curve", 10, "more than 10"}, {"named_curve", 9, ""}}) {
+    const TlsFiles files = nodes.authority.issue("long");
+    for (int i = 0; i != row.more_certificates; ++i) nodes.authority.extend_chain(files, row.encoding);
+    const TlsCredentials sender = must(TlsCredentials::load(files));
+
+    for (const bool is_dialing : {true, false}) {
+      CAPTURE(row.more_certificates);
+      CAPTURE(is_dialing);
+      Pair pair;
+      pair.connect(is_dialing ? &sender : &nodes.one, is_dialing ? &nodes.one : &sender);
+      CHECK(pair.wait_closed() == (*row.reason != '\0'));
+      CHECK(contains_text(is_dialing ? pair.acceptor->why : pair.dialer->why, row.reason));
+    }
+  }
+}
+
 TEST_CASE("a connection between a TLS peer and a plaintext peer closes with an error that explains the mismatch") {
   const Nodes nodes;
   Pair to_plain;

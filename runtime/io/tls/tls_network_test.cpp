@@ -185,7 +185,8 @@ TEST_CASE("a chain that could take long to decode is rejected, although its own 
   };
   Nodes nodes;
 
-  for (const Row& row : {Row{"explicit", 1, "explicit curve"}, {"named_curve", 10, "more than 10"}, {"named_curve", 9, ""}}) {
+  for (const Row& row :
+       {Row{"explicit", 1, "explicit curve"}, {"named_curve", 10, "more than 10"}, {"named_curve", 9, ""}}) {
     const TlsFiles files = nodes.authority.issue("long");
     for (int i = 0; i != row.more_certificates; ++i) nodes.authority.extend_chain(files, row.encoding);
     const TlsCredentials sender = must(TlsCredentials::load(files));

@@ -405,7 +405,7 @@ def compile_source(module_work):
         *compiler.split(),
         "-std=c++23",
         "-fsigned-char",
-        *(["-ferror-limit=0"] if "clang" in compiler else []),
+        *(["-ferror-limit=0"] if "clang" in compiler else ["-fno-delete-null-pointer-checks"]),  # As in gcc.specs.
         f"-I{root}/base/include",
         f"-I{root}/actors",
         f"-I{build}/actors",

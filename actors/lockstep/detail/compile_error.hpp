@@ -52,6 +52,14 @@ class ErrorText {
   std::size_t size_ = 0;
 };
 
+/// Returns the position of the first `wanted`, or the size of `text`. std::string_view::find() compares a pointer with
+/// null, which is no constant expression under the SDK's -fno-delete-null-pointer-checks.
+constexpr std::size_t position_of(char wanted, std::string_view text) {
+  std::size_t at = 0;
+  while (at != text.size() && text[at] != wanted) ++at;
+  return at;
+}
+
 /// Returns a signature that ends in "T = C++ name]", with both g++ and clang.
 template <class T>
 constexpr const char* signature_with() {
@@ -65,7 +73,7 @@ constexpr void write_subject(ErrorText& text) {
     Subject::write_subject(text);
   } else {
     const std::string_view signature = signature_with<Subject>();
-    const std::size_t start = signature.find("T = ") + 4;
+    const std::size_t start = position_of('=', signature) + 2;
     text << signature.substr(start, signature.size() - 1 - start);
   }
 }
@@ -83,7 +91,7 @@ constexpr ErrorText format_error(std::string_view format) {
   ErrorText text;
   text << "lockstep: ";
 
-  for (std::size_t at = format.find('{'); at != std::string_view::npos; at = format.find('{')) {
+  for (std::size_t at = position_of('{', format); at != format.size(); at = position_of('{', format)) {
     text << format.substr(0, at);
     writers[static_cast<std::size_t>(format[at + 1] - '0')](text);
     format.remove_prefix(at + 3);

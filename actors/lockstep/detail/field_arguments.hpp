@@ -205,8 +205,8 @@ struct MessageFieldSubject {
   static constexpr void write_subject(ErrorText& text) {
     if constexpr (requires { FieldList<M>::declarations; }) {
       std::string_view rest = FieldList<M>::declarations;
-      for (std::size_t i = 0; i != index; ++i) rest.remove_prefix(rest.find(' ') + 1);
-      text << "the field `" << rest.substr(0, rest.find(',')) << "`";
+      for (std::size_t i = 0; i != index; ++i) rest.remove_prefix(position_of(' ', rest) + 1);
+      text << "the field `" << rest.substr(0, position_of(',', rest)) << "`";
     } else {
       text << "a field";
     }

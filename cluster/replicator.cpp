@@ -675,6 +675,18 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return fail(ErrorCode::busy, fmt::format("cannot promote node {}: {}", member.id, reason));
   }
 
+  // The new membership applies as soon as it is appended, so no command could undo it.
+  const auto is_present = [this](const consensus::Member& member) {
+    const bool is_reachable = member.id == context_.engine.status().leader || context_.peers.is_connected(member.id);
+    return member.role == consensus::MemberRole::voter && is_reachable;
+  };
+  const auto present = static_cast<std::size_t>(std::ranges::count_if(members, is_present));
+  if (const std::size_t voters = consensus::voter_count(members); 2 * present <= voters)
+    return fail(ErrorCode::busy,
+                fmt::format("cannot change the membership: only {} of the {} voters that would remain are connected, "
+                            "which is no quorum; first start the others, or remove those that are lost",
+                            present, voters));
+
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;

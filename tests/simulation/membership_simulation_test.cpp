@@ -23,6 +23,7 @@ class Operator {
       : random_(seed), members_(application<bank::Branch>(), 3, seed), test_clients_(members_, 3, seed) {}
 
   [[nodiscard]] SimulatedMembers& members() { return members_; }
+  void kill(std::uint32_t member) { test_clients_.kill(member); }
   /// Alternately kills the leader and restarts it, on average every `every_steps` steps. 0 disables this.
   void kill_leaders(std::uint64_t every_steps) { every_steps_ = every_steps; }
 
@@ -143,6 +144,27 @@ TEST_CASE("a new member catches up from a leader that is not an initial member")
   cluster.change({.kind = Kind::transfer, .node = cluster.grow() + 1});
   cluster.grow();
   cluster.check_all();
+}
+
+TEST_CASE("a removal that would leave no quorum is rejected, and that of a lost member is not") {
+  Operator cluster(1);
+  SimulatedMembers& members = cluster.members();
+  cluster.grow();
+  cluster.grow();
+  cluster.change({.kind = Kind::transfer, .node = 1});
+  for (const std::uint32_t lost : {1U, 2U}) cluster.kill(lost);
+  const consensus::Index killed_at = members.oracle().committed_index();
+  REQUIRE(cluster.wait([&] { return members.oracle().committed_index() > killed_at + 50; }));
+
+  auto& changer = *members.at(0).node().membership_changer();
+  const std::uint64_t removal = must(changer.post({.kind = Kind::remove, .node = 5}));
+  const consensus::Index before = members.oracle().committed_index();
+  REQUIRE(cluster.wait([&] { return changer.reply(removal)->outcome != Outcome::waiting; }));
+  CHECK(changer.reply(removal)->outcome == Outcome::rejected);
+  CHECK(changer.reply(removal)->message.contains("only 2 of the 4 voters"));
+  CHECK(members.oracle().committed_index() > before + 100);
+
+  cluster.change({.kind = Kind::remove, .node = 2});
 }
 
 TEST_CASE("removing the leader transfers leadership") {

@@ -407,6 +407,8 @@ void JournalRepair::send_request() {
     tried_peers_.clear();
     pruned_peers_ = 0;
     backoff_until_ns_ = now_ns_ + backoff_ns;
+    const bool has_asked_in_vain = !connected.empty() && needs_batches() && backoffs_ >= backoffs_before_warning;
+    if (has_asked_in_vain && give_up_deleted_history()) return;
     return wait(connected.empty());
   }
 
@@ -416,6 +418,21 @@ void JournalRepair::send_request() {
   peers_.send(*next, PeerFrameKind::batch_fetch, object_bytes(wanted));
   asked_ = *next;
   asked_ns_ = now_ns_;
+}
+
+/// Returns true if that has ended this repair.
+bool JournalRepair::give_up_deleted_history() {
+  const Result<std::string> pruned = prune_deleted_segments(disk_, recovered_.directory, recovered_.hard_state);
+  if (!pruned) {
+    fail_with(pruned.error());
+    return true;
+  }
+  if (pruned->empty()) return false;
+
+  log(LogLevel::warning, "cluster", "{}: {}; no connected member has those batches", recovered_.directory, *pruned);
+  repair_source_.forget();
+  wants_reopening_.store(true, std::memory_order_release);
+  return true;
 }
 
 /// Publishes why the repair is stalled, and logs the reason if the stall persists.

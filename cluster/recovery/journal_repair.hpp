@@ -8,6 +8,7 @@
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
 ///     all peers have pruned the batches           replace the journal with a peer's snapshot
+///     no peer has the deleted oldest segments     prune them, if the snapshot covers them
 ///     a pruned journal has no usable snapshot     replace the journal with a peer's snapshot
 ///
 /// * Each batch's chain hash covers all earlier batches, so fetched batches can be verified against the known hash at
@@ -111,6 +112,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   void install(const consensus::Snapshot& snapshot);
   void finish();
   void send_request();
+  [[nodiscard]] bool give_up_deleted_history();
   void wait(bool is_alone);
   [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();

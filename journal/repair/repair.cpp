@@ -313,11 +313,43 @@ Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateF
   return written ? Result<void>{} : std::unexpected(written.error());
 }
 
+Result<std::string> prune_deleted_segments(Disk& disk, const std::string& directory, HardStateFile& state) {
+  HardState next = state.value();
+  const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
+  const auto oldest = std::ranges::lower_bound(files.segments, next.oldest_segment_id);
+  if (oldest == files.segments.end() || *oldest == next.oldest_segment_id || *oldest > next.newest_segment_id)
+    return "";
+
+  BlockStream segment(disk);
+  const BlockHeader* const first = segment.open(path_of(directory, *oldest)) ? segment.peek_block_header() : nullptr;
+  if (first == nullptr || position_before(*first).index >= next.snapshot_index) return "";
+  const std::uint64_t last_lost = position_before(*first).index;
+
+  // A member's Raft log then begins at the snapshot.
+  const std::optional<LogBase> base = snapshot_base_of(next);
+  if (next.is_member() && !base) return "";
+  if (next.is_member()) put_log_base(*base, next);
+
+  next.oldest_segment_id = *oldest;
+  next.previous_snapshot_index = 0;
+  LOCKSTEP_TRY(state.store(next));
+  return fmt::format(
+      "the segments before {} were deleted, so the history up to batch {} is lost; the snapshot of batch {} has its "
+      "state",
+      segment_name(*oldest), last_lost, next.snapshot_index);
+}
+
 Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bool accept_tail) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   RepairReport report;
   {
     const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+    {
+      auto state = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
+      std::string pruned = LOCKSTEP_TRY(prune_deleted_segments(disk, directory, state));
+      if (!pruned.empty()) report.done.push_back(std::move(pruned));
+    }
+
     for (std::optional<Gap> last;;) {
       auto gaps = LOCKSTEP_TRY(find_gaps(disk, directory));
       const std::size_t repairable = find_locally_repairable(gaps, accept_tail);

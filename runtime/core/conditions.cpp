@@ -117,9 +117,10 @@ constexpr ConditionRow condition_rows[] = {
      .cleared_by = "Repair, or pruning",
      .failed_checks = operator_checks,
      .alert = "LockstepJournalCorrupt",
-     .remedies = {"start a new backup, and check the disk", "to name the file, run: $ verify --files --data {data}",
-                  "replace that file from a copy and restart the node, or let the node prune it",
-                  "a member repairs a corrupt file by itself, once another member leads"},
+     .remedies =
+         {"start a new backup, and check the disk", "to name the file, run: $ verify --files --data {data}",
+          "replace that file from a copy and restart the node, or let the node prune it",
+          "a member repairs a corrupt file by itself once another member leads, and a deleted one when it restarts"},
      .risk = "the history in that segment; the state is intact"},
     {.condition = Condition::wrong_clock,
      .name = "wrong_clock",

@@ -529,7 +529,7 @@ std::string status_page(const NodeView& node, bool has_details) {
       .failed = symptoms.has(Condition::failed),
       .disk_full = node.log.lacks_space(),
       .memory_full = node.replica.memory().is_full(),
-      .journal_corrupt = node.log.replicator().is_journal_corrupt(),
+      .journal_corrupt = node.log.replicator().is_journal_corrupt() || node.log.directory().lacks_old_segment(),
       .clock = {clock.alarm, clock.is_measured ? std::optional(clock.ahead_ns / 1'000'000) : std::nullopt},
       .cluster = cluster_status(node),
       .upgrade = upgrade_status(node.upgrades, node.replica)};

@@ -251,6 +251,8 @@ void HealthMonitor::add_member_symptoms(Symptoms& symptoms) const {
   if (log_.replicator().is_journal_corrupt())
     symptoms.add(log_.replicator().wants_reopening() ? repairing : corrupt_journal,
                  "an old journal segment is corrupt or unreadable");
+  else if (log_.directory().lacks_old_segment())
+    symptoms.add(corrupt_journal, "an old journal segment was deleted");
 
   if (const ClockStatus clock = log_.clock().status(); clock.alarm)
     symptoms.add(wrong_clock, fmt::format("the clock is {} s {} cluster time", std::abs(clock.ahead_ns) / 1'000'000'000,

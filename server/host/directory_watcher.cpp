@@ -55,6 +55,7 @@ std::string DirectoryWatcher::find_evidence() {
   if (!state || !names) return {};
 
   find_missing_snapshot(*state, *names);
+  find_missing_old_segment(*state, *names);
   if (std::string lost = find_lost_segment(*state, *names); !lost.empty()) return lost;
 
   // The writer goes on behind the damage, so the block of the previous check is the one that shows it.
@@ -121,6 +122,22 @@ void DirectoryWatcher::find_missing_snapshot(const HardState& state, const std::
     if (later && later->snapshot_index == state.snapshot_index) missing = state.snapshot_index;
   }
   missing_snapshot_.store(missing, std::memory_order_relaxed);
+}
+
+void DirectoryWatcher::find_missing_old_segment(const HardState& state, const std::vector<std::string>& names) {
+  const std::uint64_t first_needed = segments_.first_needed.load(std::memory_order_relaxed);
+  std::uint64_t missing = 0;
+  for (std::uint64_t id = state.oldest_segment_id; id < first_needed; ++id)
+    if (!std::ranges::binary_search(names, segment_name(id))) missing = id;
+
+  // Packing replaces a file, and pruning removes one after the hard state has dropped it.
+  const Result<HardState> later = missing == 0 ? state : load_hard_state(disk_, directory_);
+  const bool is_deleted =
+      later && missing >= later->oldest_segment_id && fate_of(segment_name(missing)) == Fate::deleted;
+  const bool was_deleted = lacks_old_segment_.exchange(is_deleted, std::memory_order_relaxed);
+  if (is_deleted && !was_deleted)
+    log(LogLevel::error, "journal", "{}: the old segment {} was deleted; the state is intact; run `lockstep recover`",
+        directory_, segment_name(missing));
 }
 
 DirectoryWatcher::Fate DirectoryWatcher::fate_of(const std::string& name) {

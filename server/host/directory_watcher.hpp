@@ -36,6 +36,8 @@ class DirectoryWatcher {
   [[nodiscard]] const std::string& evidence() const { return evidence_; }
   /// Returns the batch of the snapshot that the hard state lists, if its file has vanished since the start, or 0.
   [[nodiscard]] std::uint64_t missing_snapshot() const { return missing_snapshot_.load(std::memory_order_relaxed); }
+  /// Returns true while a segment is missing that the hard state lists, although the state no longer depends on it.
+  [[nodiscard]] bool lacks_old_segment() const { return lacks_old_segment_.load(std::memory_order_relaxed); }
 
  private:
   enum class Fate : std::uint8_t { present, deleted, replaced };
@@ -43,6 +45,7 @@ class DirectoryWatcher {
   [[nodiscard]] std::string find_evidence();
   [[nodiscard]] std::string find_lost_segment(const HardState& state, const std::vector<std::string>& names);
   void find_missing_snapshot(const HardState& state, const std::vector<std::string>& names);
+  void find_missing_old_segment(const HardState& state, const std::vector<std::string>& names);
   [[nodiscard]] bool is_erased(SegmentMarks::Block block);
   [[nodiscard]] Fate fate_of(const std::string& name);
 
@@ -51,6 +54,7 @@ class DirectoryWatcher {
   const SegmentMarks& segments_;
   std::atomic<std::int64_t> next_check_ns_{0};      // Relaxed: it publishes no data.
   std::atomic<std::uint64_t> missing_snapshot_{0};  // Likewise.
+  std::atomic<bool> lacks_old_segment_{false};      // Likewise.
   std::atomic<bool> are_files_gone_{false};
 
   std::mutex mutex_;                                // Guards the fields below.

@@ -11,6 +11,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/testing/segments.hpp"
+#include "server/admin/node_status.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
@@ -119,6 +120,45 @@ TEST_CASE("a deleted segment is restored from peers") {
     fixture.start_and_repair(0);
     CHECK(fixture.reopened == 1);
     CHECK(fixture.state_of(0) == RecoveryState::normal);
+  }
+}
+
+TEST_CASE("members report a deleted oldest segment, and give up that history if none of them has it") {
+  for (const bool restarts_all : {false, true}) {
+    CAPTURE(restarts_all);
+    RepairFixture fixture(1);
+    SimulatedMembers& members = fixture.members;
+    const auto reports_loss = [&](std::uint32_t member) {
+      const NodeStatus status = must(decode_status(members.at(member).node().admin_handlers().status(true)));
+      return status.journal_corrupt;
+    };
+
+    for (std::uint32_t i = 0; i != 3; ++i) {
+      MemoryDisk& disk = members.at(i).disk();
+      members.at(i).node().admin_handlers().saved_snapshot();
+      REQUIRE(fixture.test_clients.run_until([&] { return load_hard_state(disk, "/node")->snapshot_index != 0; }));
+      fixture.work(10);
+      REQUIRE_FALSE(reports_loss(i));
+      REQUIRE(disk.remove("/node/" + segment_name(1)));
+      REQUIRE(disk.sync_directory("/node"));
+      CHECK(fixture.test_clients.run_until([&] { return reports_loss(i); }, 1'000'000'000));
+    }
+
+    const std::uint32_t restarted = restarts_all ? 3 : 1;
+    for (std::uint32_t i = 0; i != restarted; ++i) fixture.test_clients.kill(i);
+    for (std::uint32_t i = 0; i != restarted; ++i) members.start(i);
+    REQUIRE_MESSAGE(fixture.wait([&] { return fixture.oldest_segment_of(0) > 1; }), members.describe());
+    fixture.work(50);
+
+    // The final check reads each journal, so the other members must have pruned theirs too.
+    for (std::uint32_t i = 1; i != 3; ++i) {
+      fixture.test_clients.kill(i);
+      members.start(i);
+      REQUIRE_MESSAGE(fixture.wait([&] { return fixture.oldest_segment_of(i) > 1; }), members.describe());
+      fixture.work(50);
+    }
+    fixture.check_all();
+    for (std::uint32_t i = 0; i != 3; ++i) CHECK_FALSE(reports_loss(i));
   }
 }
 

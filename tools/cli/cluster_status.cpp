@@ -351,7 +351,7 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     add_peer_reports(summary, authority);
   }
   for (ClusterRow& row : summary.rows)
-    if (!row.error && !summary.durability.empty() && row.durability != summary.durability)
+    if (!row.error && !summary.durability.empty() && !row.durability.empty() && row.durability != summary.durability)
       row.notes.push_back(fmt::format("its durability is {}; use the same on all members", row.durability));
   note_divergence(summary);
   add_outside_conditions(summary.rows);

@@ -402,6 +402,28 @@ TEST_CASE("`recover` keeps the newest state if one member's files are gone and a
   CHECK(faults[1].remedies.at(1).contains("restore FILE"));
 }
 
+TEST_CASE("`recover` names the stored batches that the rescue of a member's state would lack") {
+  json erased = page_of({.node = 1, .leader = 0});
+  erased.update(conditions({Condition::files_gone}));
+  erased["cluster"].update({{"applied_batch", 20}, {"durable_batch", 21}});
+
+  const std::vector<ClusterRow> rows{must(read_cluster_row("127.0.0.1:9001", erased.dump())),
+                                     unreachable_row("127.0.0.1:9002"), row_of({.node = 3, .leader = 0, .last = 10})};
+  CHECK(diagnose(make_cluster_report(rows, {}), {}).back().risk.starts_with("batches 21 to 21, which may have been"));
+}
+
+TEST_CASE("a silent member is not dispensable while the cluster waits for the repair of another") {
+  for (const Condition repair : {Condition::repairing, Condition::recovering}) {
+    json repaired = page_of({.node = 2, .leader = 0});
+    repaired.update(conditions({repair}));
+
+    const std::vector<ClusterRow> rows{unreachable_row("127.0.0.1:9001"),
+                                       must(read_cluster_row("127.0.0.1:9002", repaired.dump())),
+                                       row_of({.node = 3, .leader = 0})};
+    CHECK(diagnose(make_cluster_report(rows, {}), {}).at(0).risk.starts_with("acknowledged writes"));
+  }
+}
+
 TEST_CASE("a silent member may have the only right state while another is fenced") {
   const json healthy = conditions({});
   const auto mentions = [](const Fault& fault, std::string_view text) {

@@ -44,6 +44,10 @@ bool has_files(const ClusterRow& row) {
   return !row.error && !row.conditions.has(Condition::files_gone);
 }
 
+bool is_being_repaired(const ClusterRow& row) {
+  return row.conditions.has(Condition::repairing) || row.conditions.has(Condition::recovering);
+}
+
 std::string risk_of(Condition condition) {
   return std::string(row_of(condition).risk);
 }
@@ -201,7 +205,8 @@ class ClusterDiagnosis {
                       missing.empty() ? "a member that has its data" : join(missing, " or ")),
           fmt::format("only if they are lost for good, stop all members, and run on the host of {}: {}",
                       member_name(survivor), next_command("recover force-reconfigure", survivor.status.data)),
-          "after that, follow \"Quorum loss\" in the operations guide before you start it"},
+          "after that, follow \"Quorum loss\" in the operations guide before you start it",
+          "but if a backup reaches beyond that member's log, restore the backup instead"},
          fmt::format("nothing if the members return; otherwise the acknowledged writes that {} lacks, whose log ends "
                      "at batch {}",
                      member_name(survivor), survivor.last_batch)});
@@ -304,6 +309,9 @@ class ClusterDiagnosis {
       fault.risk = "the history, because no member that has answered still has its files; do not erase this one";
     } else if (lacks_quorum(/*has_other_cause=*/false)) {
       fault.risk = "acknowledged writes, because no majority answers with its data; do not erase this member";
+    } else if (!serves() && std::ranges::any_of(cluster_.rows, is_being_repaired)) {
+      fault.remedies.emplace_back("if it is lost for good, follow \"Quorum loss\" in the operations guide");
+      fault.risk = "acknowledged writes, because the repair of another member may need this one; do not erase it";
     } else if (row.node != 0 && cluster_.leader != 0 && possible_witnesses().empty()) {
       add_replacement(fault, row, "if its data is lost, ");
     }
@@ -327,7 +335,13 @@ class ClusterDiagnosis {
           next_command("restore FILE", row.status.data));
       if (!row.address.empty())
         fault.remedies.emplace_back(
-            "then give all members a new key, and follow \"Bring back a cluster\" in the backup guide from step 3");
+            "then start that directory as a cluster of one, with a new key; if its [cluster] section is wrong, it "
+            "prints the right one; add the other members with empty directories and `cluster add`");
+      if (row.durable_batch > row.applied_batch)
+        fault.risk = fmt::format(
+            "batches {} to {}, which may have been acknowledged, and which the saved file lacks; before you stop this "
+            "node, try to bring back the former leader's directory; also {}",
+            row.applied_batch + 1, row.durable_batch, fault.risk);
     }
 
     if (row.conditions.has(Condition::corrupt_memory) && !serves())

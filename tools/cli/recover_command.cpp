@@ -88,7 +88,7 @@ Result<RecoverReport> examine_cluster(const RecoverOptions& options) {
     add_omitted_results(unfencer_for(answering), options.admins, found);
 
   const auto is_member = [](const ClusterRow& row) { return !row.error && !row.status.cluster.peers.empty(); };
-  if (cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
+  if (cluster.voters != 0 && cluster.voters < 3 && std::ranges::any_of(cluster.rows, is_member))
     found.notes.push_back(fmt::format("the cluster has {}, so it survives no failure; to add a member, run: {}",
                                       pluralize(cluster.voters, "voter"),
                                       admin_command("cluster add ID HOST:PORT", options.admins)));

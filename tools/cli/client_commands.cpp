@@ -131,6 +131,16 @@ using JsonMembers = std::vector<std::pair<std::string_view, nlohmann::json>>;
 /// Formats `message`, which must not be empty, as `bank.Balance {...}`. Also appends its type and body to `members`.
 Result<std::string> received_text(const MessageDecoder& decoder, const Reply& message, JsonMembers& members) {
   const std::string name = decoder.name(message.message_type());
+  if (name.empty()) {
+    // A later release has added this type, and a subscription must outlive an upgrade.
+    const std::string id = fmt::format("{:08x}", message.message_type());
+    const nlohmann::json body{{"hex", hex_bytes(message.payload())}};
+    members.emplace_back("type", id);
+    members.emplace_back("body", body);
+    return fmt::format("{} {} (this executable does not know that type; use one of the current release)", id,
+                       json_text(body));
+  }
+
   const std::string fields = LOCKSTEP_TRY(decoder.json(message.message_type(), message.payload()));
   members.emplace_back("type", name);
   members.emplace_back("body", verbatim_json(fields));

@@ -50,4 +50,8 @@ def test_the_longest_unit_starts_first(tmp_path):
     (directory / "build.ninja").write_text("\n\n".join(statements) + "\n")
 
     subprocess.run([PROGRESS, directory, "1"], check=True)
-    assert [line.partition("-")[0] for line in (directory / "started").read_text().split()] == ["long", "medium", "short"]
+    assert [line.partition("-")[0] for line in (directory / "started").read_text().split()] == [
+        "long",
+        "medium",
+        "short",
+    ]

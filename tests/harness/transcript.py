@@ -56,7 +56,9 @@ def check_curl_commands(page):
     assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
     with serve(bank, "data", "--http", "127.0.0.1:0") as node:
         for step in steps:
-            command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).replace("\\\n", "").split("\n", 1)
+            command, expected = (
+                step.replace("127.0.0.1:8080", node.addresses["http"]).replace("\\\n", "").split("\n", 1)
+            )
             pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
             with Process(*shlex.split(command)) as curl:
                 curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))

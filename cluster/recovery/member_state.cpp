@@ -26,7 +26,7 @@ std::uint64_t checksum_of(std::span<const std::byte> file) {
   return xxh3_64(file.subspan(sizeof MemberRecord::checksum));
 }
 
-std::vector<std::byte> encode(const MemberState& state) {
+std::vector<std::byte> encode_member_state(const MemberState& state) {
   const Fence fence = state.fence.value_or(Fence());
   const MemberRecord record{.resumed_batch = state.resumed_batch,
                             .fenced_batch = fence.batch,
@@ -52,7 +52,7 @@ std::vector<std::byte> encode(const MemberState& state) {
   return file;
 }
 
-Result<MemberState> decode(std::span<const std::byte> file, const std::string& path) {
+Result<MemberState> decode_member_state(std::span<const std::byte> file, const std::string& path) {
   MemberRecord record;
   if (file.size() >= sizeof record) std::memcpy(static_cast<void*>(&record), file.data(), sizeof record);
   if (file.size() < sizeof record || record.checksum != checksum_of(file) || record.magic != MemberRecord().magic)
@@ -85,7 +85,7 @@ Result<MemberState> read_record(Disk& disk, const std::string& path) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   std::vector<std::byte> bytes(sizeof(MemberRecord) + MemberRecord::max_details_bytes + 1);
   bytes.resize(LOCKSTEP_TRY(disk.read(file.id(), 0, bytes)));
-  return decode(bytes, path);
+  return decode_member_state(bytes, path);
 }
 
 /// Moves the fence of an earlier version to the record. Both files hold the same fence in between.
@@ -93,7 +93,7 @@ Result<void> replace_old_marker(Disk& disk, const std::string& directory, const 
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   if (!std::ranges::count(names, old_fence_marker)) return {};
 
-  LOCKSTEP_TRY(replace_file(disk, directory, MemberRecord::file_name, encode(state)));
+  LOCKSTEP_TRY(replace_file(disk, directory, MemberRecord::file_name, encode_member_state(state)));
   LOCKSTEP_TRY(disk.remove(directory + "/" + old_fence_marker));
   return disk.sync_directory(directory);
 }
@@ -168,7 +168,7 @@ Result<void> change_member_state(Disk& disk, const std::string& directory,
   if (next == current) return {};
 
   LOCKSTEP_TRY(replace_old_marker(disk, directory, current));
-  return replace_file(disk, directory, MemberRecord::file_name, encode(next));
+  return replace_file(disk, directory, MemberRecord::file_name, encode_member_state(next));
 }
 
 Result<void> store_fence(Disk& disk, const std::string& directory, const Fence& fence, const std::string& details) {

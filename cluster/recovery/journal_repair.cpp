@@ -407,8 +407,7 @@ void JournalRepair::send_request() {
     tried_peers_.clear();
     pruned_peers_ = 0;
     backoff_until_ns_ = now_ns_ + backoff_ns;
-    const bool has_asked_in_vain = !connected.empty() && needs_batches() && backoffs_ >= backoffs_before_warning;
-    if (has_asked_in_vain && give_up_deleted_history()) return;
+    if (has_asked_in_vain(connected.empty()) && give_up_deleted_history()) return;
     return wait(connected.empty());
   }
 
@@ -418,6 +417,17 @@ void JournalRepair::send_request() {
   peers_.send(*next, PeerFrameKind::batch_fetch, object_bytes(wanted));
   asked_ = *next;
   asked_ns_ = now_ns_;
+}
+
+/// Call whenever no peer has sent a batch. Returns true once in each period for which that has lasted.
+bool JournalRepair::has_asked_in_vain(bool is_alone) {
+  constexpr std::int64_t patience_ns = 10'000'000'000;  // A peer that has the batches may still be starting.
+  const bool may_get_snapshot = strategy_ == Strategy::install && leader_status_;
+  if (is_alone || may_get_snapshot || backoffs_ == 0) unanswered_since_ns_ = now_ns_;
+  if (now_ns_ < unanswered_since_ns_ + patience_ns) return false;
+
+  unanswered_since_ns_ = now_ns_;
+  return true;
 }
 
 /// Returns true if that has ended this repair.

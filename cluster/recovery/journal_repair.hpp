@@ -112,6 +112,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   void install(const consensus::Snapshot& snapshot);
   void finish();
   void send_request();
+  [[nodiscard]] bool has_asked_in_vain(bool is_alone);
   [[nodiscard]] bool give_up_deleted_history();
   void wait(bool is_alone);
   [[nodiscard]] bool begin_recovering();
@@ -145,6 +146,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   consensus::NodeId asked_ = 0;
   std::int64_t asked_ns_ = 0;
   std::int64_t backoff_until_ns_ = 0;
+  std::int64_t unanswered_since_ns_ = 0;
   int backoffs_ = 0;                ///< Consecutive times that every peer was asked and none sent a batch.
   std::string_view logged_reason_;  ///< The reason last logged for why the repair is waiting.
   std::int64_t now_ns_ = 0;

@@ -325,6 +325,9 @@ Result<std::string> prune_deleted_segments(Disk& disk, const std::string& direct
   if (first == nullptr || position_before(*first).index >= next.snapshot_index) return "";
   const std::uint64_t last_lost = position_before(*first).index;
 
+  // Without that snapshot, a copy of the deleted files is the only way back to the state.
+  if (!verify_snapshot(disk, directory + "/" + snapshot_name(next.snapshot_index))) return "";
+
   // A member's Raft log then begins at the snapshot.
   const std::optional<LogBase> base = snapshot_base_of(next);
   if (next.is_member() && !base) return "";
@@ -344,12 +347,6 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   RepairReport report;
   {
     const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
-    {
-      auto state = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
-      std::string pruned = LOCKSTEP_TRY(prune_deleted_segments(disk, directory, state));
-      if (!pruned.empty()) report.done.push_back(std::move(pruned));
-    }
-
     for (std::optional<Gap> last;;) {
       auto gaps = LOCKSTEP_TRY(find_gaps(disk, directory));
       const std::size_t repairable = find_locally_repairable(gaps, accept_tail);

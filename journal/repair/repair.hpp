@@ -37,8 +37,8 @@ namespace lockstep {
 [[nodiscard]] Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state,
                                           const Gap& gap);
 
-/// Prunes the oldest segments from the hard state if their files have been deleted, and its snapshot covers them. No
-/// file is removed. Returns a line that names the lost history, or an empty string if it has changed nothing.
+/// Prunes the oldest segments from the hard state if their files have been deleted, and a valid snapshot covers them.
+/// No file is removed. Returns a line that names the lost history, or an empty string if it has changed nothing.
 [[nodiscard]] Result<std::string> prune_deleted_segments(Disk& disk, const std::string& directory,
                                                          HardStateFile& state);
 
@@ -50,9 +50,9 @@ struct RepairReport {
   std::vector<Gap> left;          ///< Unrepaired gaps, whose batches must come from a peer or a backup.
 };
 
-/// Performs the repairs that need no other copy of the data: prunes deleted segments, rebuilds those that lost only
-/// metadata and, with `accept_tail`, truncates a corrupt tail that may have been acknowledged. Locks the directory
-/// itself. Leaves a valid journal unchanged.
+/// Performs the repairs that need no other copy of the data: rebuilds segments that lost only metadata and, with
+/// `accept_tail`, truncates a corrupt tail that may have been acknowledged. Locks the directory itself. Leaves a valid
+/// journal unchanged.
 [[nodiscard]] Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bool accept_tail);
 
 }  // namespace lockstep

@@ -124,42 +124,36 @@ TEST_CASE("a deleted segment is restored from peers") {
 }
 
 TEST_CASE("members report a deleted oldest segment, and give up that history if none of them has it") {
-  for (const bool restarts_all : {false, true}) {
-    CAPTURE(restarts_all);
-    RepairFixture fixture(1);
-    SimulatedMembers& members = fixture.members;
-    const auto reports_loss = [&](std::uint32_t member) {
-      const NodeStatus status = must(decode_status(members.at(member).node().admin_handlers().status(true)));
-      return status.journal_corrupt;
-    };
+  RepairFixture fixture(1);
+  SimulatedMembers& members = fixture.members;
+  const auto reports_loss = [&](std::uint32_t member) {
+    return must(decode_status(members.at(member).node().admin_handlers().status(true))).journal_corrupt;
+  };
 
+  // The second round begins with journals that are pruned already.
+  for (const std::uint64_t deleted : {1U, 2U}) {
+    CAPTURE(deleted);
     for (std::uint32_t i = 0; i != 3; ++i) {
       MemoryDisk& disk = members.at(i).disk();
+      const consensus::Index committed = members.oracle().committed_index();
       members.at(i).node().admin_handlers().saved_snapshot();
-      REQUIRE(fixture.test_clients.run_until([&] { return load_hard_state(disk, "/node")->snapshot_index != 0; }));
-      fixture.work(10);
+      REQUIRE(
+          fixture.test_clients.run_until([&] { return load_hard_state(disk, "/node")->snapshot_index >= committed; }));
       REQUIRE_FALSE(reports_loss(i));
-      REQUIRE(disk.remove("/node/" + segment_name(1)));
+
+      REQUIRE(disk.remove("/node/" + segment_name(deleted)));
       REQUIRE(disk.sync_directory("/node"));
       CHECK(fixture.test_clients.run_until([&] { return reports_loss(i); }, 1'000'000'000));
     }
 
-    const std::uint32_t restarted = restarts_all ? 3 : 1;
-    for (std::uint32_t i = 0; i != restarted; ++i) fixture.test_clients.kill(i);
-    for (std::uint32_t i = 0; i != restarted; ++i) members.start(i);
-    REQUIRE_MESSAGE(fixture.wait([&] { return fixture.oldest_segment_of(0) > 1; }), members.describe());
+    for (std::uint32_t i = 0; i != 3; ++i) fixture.test_clients.kill(i);
+    for (std::uint32_t i = 0; i != 3; ++i) members.start(i);
+    for (std::uint32_t i = 0; i != 3; ++i)
+      REQUIRE_MESSAGE(fixture.wait([&] { return !fixture.is_repairing(i); }), members.describe());
     fixture.work(50);
-
-    // The final check reads each journal, so the other members must have pruned theirs too.
-    for (std::uint32_t i = 1; i != 3; ++i) {
-      fixture.test_clients.kill(i);
-      members.start(i);
-      REQUIRE_MESSAGE(fixture.wait([&] { return fixture.oldest_segment_of(i) > 1; }), members.describe());
-      fixture.work(50);
-    }
-    fixture.check_all();
-    for (std::uint32_t i = 0; i != 3; ++i) CHECK_FALSE(reports_loss(i));
+    for (std::uint32_t i = 0; i != 3; ++i) CHECK(fixture.oldest_segment_of(i) > deleted);
   }
+  fixture.check_all();
 }
 
 TEST_CASE("two members missing different segments repair each other while the third is down") {

@@ -13,9 +13,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// A probe is a quick dial to a leader that has closed its connection. The leader is gone if this many probes fail, and
-/// at least one at each of its addresses. One failure may be a second reset. Not only a refusal counts, because a proxy
-/// accepts and then closes.
+/// A probe is a quick dial to a leader that has closed its connection. The leader is gone if this many probes in a
+/// row are refused, and at least one at each of its addresses.
 constexpr std::size_t min_probes = 3;
 constexpr std::int64_t probe_interval_ns = 2'000'000;
 

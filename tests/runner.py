@@ -41,8 +41,20 @@ def die(text):
     sys.exit(f"dev: {text}")
 
 
+def status_of(*command, **options):
+    """Lets an interrupted command stop its processes, and only then raises KeyboardInterrupt."""
+    interrupts = []
+    usual_handler = signal.signal(signal.SIGINT, lambda *_: interrupts.append(True))
+    status = subprocess.call(command, **options)
+    signal.signal(signal.SIGINT, usual_handler)
+
+    if interrupts:
+        raise KeyboardInterrupt
+    return status
+
+
 def succeeds(*command, **options):
-    return subprocess.call(command, **options) == 0
+    return status_of(*command, **options) == 0
 
 
 def require(*command):
@@ -265,7 +277,7 @@ def run_coverage(run):
 
 def run_instructions(run):
     run.build_with("build_gate")
-    match subprocess.call([*run.recorder, "bench/instructions/instructions.py", "--check"]):
+    match status_of(*run.recorder, "bench/instructions/instructions.py", "--check"):
         case 0:
             run.results.passed += 1
         case 77:
@@ -401,14 +413,11 @@ def run_stage(name, stage, results, arguments, reuses):
 
 def run_stages(selected, arguments, reuses):
     """Runs the stages that `selected` maps their names to, and prints the summary. Returns the exit status."""
-    # Meson and ninja get Ctrl-C too, and need time to stop their processes.
-    interrupts = []
-    signal.signal(signal.SIGINT, lambda *_: interrupts.append(True))
-
     results, report = Results(), []
     for name, stage in selected.items():
-        report.append(run_stage(name, stage, results, arguments, reuses))
-        if interrupts:
+        try:
+            report.append(run_stage(name, stage, results, arguments, reuses))
+        except KeyboardInterrupt:
             log("interrupted; Meson lists the tests that were running as failures")
             if reuses and IS_CHECKOUT:
                 log("the passes so far are kept; run the same command to resume")

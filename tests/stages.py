@@ -15,7 +15,7 @@ from meson_tests import STAGE_OF_SUITE, staged_tests, suites_of
 from passes import ROOT, git_paths, is_test_script, scripts_run_by, source_paths
 
 # In these patterns, * also matches a slash. A pattern that starts with ! excludes its files.
-BUILD = "dev meson.build meson_options.txt subprojects/* scripts/compile/* tests/meson.build"
+BUILD = "dev meson.build meson_options.txt subprojects/* scripts/compile/* tests/meson.build tests/runner.py"
 SDK = f"{BUILD} base/* schemas/* actors/*"
 NODE = f"{SDK} journal/* runtime/* cluster/* protocols/* server/*"
 LIBRARY = f"{NODE} clients/cpp/* replay/* backup/* history/* test_kit/*"

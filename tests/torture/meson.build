@@ -29,7 +29,7 @@ foreach name, row : seeded_campaigns
     test('torture_@0@_@1@'.format(name, first), row[0], args: row[1], suite: 'torture', timeout: 1800,
       env: ['LOCKSTEP_FIRST_SEED=@0@'.format(first), 'LOCKSTEP_SEEDS=@0@'.format(row[3])])
   endforeach
-  short_seeds = name == 'handler_faults' ? 1 : 16
+  short_seeds = {'handler_faults': 1, 'cluster_fsync': 25, 'cluster_write': 25}.get(name, 16)
   test('torture_' + name, row[0], args: row[1], suite: 'torture_short', timeout: 1800,
     env: 'LOCKSTEP_SEEDS=@0@'.format(short_seeds))
 endforeach
@@ -41,6 +41,8 @@ foreach name : ['cluster_fsync', 'cluster_write']
     test('torture_@0@_random_@1@'.format(name, part), find_program('sh'), suite: 'torture', timeout: 1800,
       args: ['-c', from_random_seed, simulation_test, seeded_campaigns[name][1], part.to_string()], env: 'LOCKSTEP_SECONDS=300')
   endforeach
+  test('torture_@0@_random'.format(name), find_program('sh'), suite: 'torture_short', timeout: 1800,
+    args: ['-c', from_random_seed, simulation_test, seeded_campaigns[name][1]], env: 'LOCKSTEP_SECONDS=30')
 endforeach
 
 foreach name, program : disk_campaigns

@@ -236,7 +236,7 @@ struct Fixture {
 
   ManualClock clock{1'000'000'000};
   ClusterClock cluster_clock{clock};
-  testing::PeerFabric fabric;
+  lockstep::testing::PeerFabric fabric;
   MemoryDisk disk;
   NoOpQueue no_ops;
   std::unique_ptr<JournalWriter> writer;

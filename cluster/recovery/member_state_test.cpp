@@ -10,6 +10,7 @@
 namespace lockstep::member_state_test {
 
 using namespace lockstep::cluster;
+using cluster::MemberState;
 using Cause = Fence::Cause;
 using Next = Fence::Next;
 

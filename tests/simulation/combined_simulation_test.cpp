@@ -767,9 +767,18 @@ TEST_CASE("a learner that outlives a loss is replaced") {
 }
 
 TEST_CASE("replies continue a hosted object that a break has kept as its rebuild left it") {
-  require_scenario(1789, [](std::uint64_t seed) {
+  // These features rebuild the object often, and a seed with them is short.
+  const Features has = Features()
+                           .set(transactions)
+                           .set(calls)
+                           .set(timers)
+                           .set(snapshots)
+                           .set(standalone)
+                           .set(nondeterminism)
+                           .set(hosted_objects);
+  require_scenario(39, [&](std::uint64_t seed) {
     Coverage coverage;
-    CHECK(run_seed(seed, features_of(seed).set(nondeterminism).set(hosted_objects), coverage) == "");
+    CHECK(run_seed(seed, has, coverage) == "");
     return coverage.totals["rebuilt_digests"] != 0;
   });
 }

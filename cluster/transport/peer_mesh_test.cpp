@@ -272,14 +272,14 @@ TEST_CASE("a leader that accepts each dial and closes it is not gone, until its 
   std::size_t evictions = 0;
   const auto evict_handshakes = [&] {
     for (const io::NetworkEvent& event : leader.poll()) {
-      if (event.kind != io::NetworkEventKind::received) continue;
-      leader.close(event.connection);
-      ++evictions;
+      if (event.kind == io::NetworkEventKind::accepted) ++evictions;
+      if (event.kind == io::NetworkEventKind::received) leader.close(event.connection);
     }
     return false;
   };
   net.wait(evict_handshakes, 10'000);
-  CHECK((10 <= evictions && evictions <= 40));
+  CHECK(evictions >= 10);
+  CHECK(evictions <= 40);
   CHECK(net.inboxes[0].gone_leaders.empty());
   CHECK(net.inboxes[2].gone_leaders.empty());
 

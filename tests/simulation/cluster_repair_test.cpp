@@ -131,17 +131,20 @@ TEST_CASE("members report a deleted oldest segment, and give up that history if 
   };
 
   // The second round begins with journals that are pruned already.
-  for (const std::uint64_t deleted : {1U, 2U}) {
-    CAPTURE(deleted);
+  for (const int round : {1, 2}) {
+    CAPTURE(round);
+    std::uint64_t deleted[3];
     for (std::uint32_t i = 0; i != 3; ++i) {
       MemoryDisk& disk = members.at(i).disk();
       const consensus::Index committed = members.oracle().committed_index();
       members.at(i).node().admin_handlers().saved_snapshot();
       REQUIRE(
           fixture.test_clients.run_until([&] { return load_hard_state(disk, "/node")->snapshot_index >= committed; }));
+      fixture.test_clients.run_for(300'000'000);  // The member may prune after a snapshot.
       REQUIRE_FALSE(reports_loss(i));
 
-      REQUIRE(disk.remove("/node/" + segment_name(deleted)));
+      deleted[i] = fixture.oldest_segment_of(i);
+      REQUIRE(disk.remove("/node/" + segment_name(deleted[i])));
       REQUIRE(disk.sync_directory("/node"));
       CHECK(fixture.test_clients.run_until([&] { return reports_loss(i); }, 1'000'000'000));
     }
@@ -151,7 +154,7 @@ TEST_CASE("members report a deleted oldest segment, and give up that history if 
     for (std::uint32_t i = 0; i != 3; ++i)
       REQUIRE_MESSAGE(fixture.wait([&] { return !fixture.is_repairing(i); }), members.describe());
     fixture.work(50);
-    for (std::uint32_t i = 0; i != 3; ++i) CHECK(fixture.oldest_segment_of(i) > deleted);
+    for (std::uint32_t i = 0; i != 3; ++i) CHECK(fixture.oldest_segment_of(i) > deleted[i]);
   }
   fixture.check_all();
 }

@@ -15,7 +15,9 @@
 #include <optional>
 
 #include "runtime/core/agent.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "server/startup/commit_log.hpp"
+#include "server/startup/release_switch.hpp"
 #include "server/upgrade/next_release.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 

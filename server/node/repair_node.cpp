@@ -13,6 +13,7 @@
 #include "server/admin/node_status.hpp"
 #include "server/node/node.hpp"
 #include "server/recovery/node_recovery.hpp"
+#include "server/startup/commit_log.hpp"
 
 namespace lockstep {
 namespace {

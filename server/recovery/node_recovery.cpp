@@ -753,13 +753,4 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   return Startup(env, directory, progress, handover).run();
 }
 
-cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {
-  cluster::PeerHello hello;
-  hello.application = application.digest();
-  hello.schema_id = application.schema_id();
-  hello.genesis = settings_digest(genesis);
-  hello.frozen_batch = genesis.frozen_batch;
-  return hello;
-}
-
 }  // namespace lockstep

@@ -73,7 +73,4 @@ struct RecoveredNode {
 [[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory,
                                                  const StartProgress& progress, ReleaseHandover& handover);
 
-/// Returns the handshake fields that identify the program and the journal.
-[[nodiscard]] cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis);
-
 }  // namespace lockstep

@@ -203,4 +203,13 @@ Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, L
   return log;
 }
 
+cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {
+  cluster::PeerHello hello;
+  hello.application = application.digest();
+  hello.schema_id = application.schema_id();
+  hello.genesis = settings_digest(genesis);
+  hello.frozen_batch = genesis.frozen_batch;
+  return hello;
+}
+
 }  // namespace lockstep

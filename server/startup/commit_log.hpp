@@ -62,4 +62,7 @@ class CommitLog {
   std::unique_ptr<JournalWriter> writer_;  // Destroyed first: its writes and background tasks use the other fields.
 };
 
+/// Returns the handshake fields that identify the program and the journal.
+[[nodiscard]] cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis);
+
 }  // namespace lockstep

@@ -341,7 +341,7 @@ def skip_after_the_leader_has_served(new_cluster, must_install=False):
 def test_a_member_keeps_the_results_that_a_skip_omits_until_an_operator_chooses(new_cluster, keeps_skip):
     cluster = skip_after_the_leader_has_served(new_cluster)
     admins = ("--admin", *cluster.admins())
-    (omitted,) = recover(cluster)["omitted"]
+    (omitted,) = cluster.wait("the results are listed", lambda: recover(cluster).get("omitted"))
     assert omitted["node"] == 1 and str(crash_value + 200) in omitted["results"]["requests"][-1]["told"], omitted
 
     if not keeps_skip:

@@ -16,6 +16,7 @@
 #include "history/events.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"

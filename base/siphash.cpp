@@ -14,11 +14,17 @@ template <std::size_t key_bytes>
 }
 
 #if defined(__x86_64__)
+#if defined(__clang__)
+#define LOCKSTEP_NARROW_AVX512 "avx512vl,tune=skylake-avx512"
+#else
+#define LOCKSTEP_NARROW_AVX512 "avx512vl,prefer-vector-width=256"
+#endif
+
 /// AVX-512 has a rotation. Its wider vectors would lower the clock of some CPUs.
 template <std::size_t key_bytes>
-[[gnu::target("avx512vl,prefer-vector-width=256")]] void hash_each_key_avx512(const HashSecret& secret,
-                                                                              std::span<const std::byte> keys,
-                                                                              std::uint32_t* hashes) {
+[[gnu::target(LOCKSTEP_NARROW_AVX512)]] void hash_each_key_avx512(const HashSecret& secret,
+                                                                  std::span<const std::byte> keys,
+                                                                  std::uint32_t* hashes) {
   hash_each_key<key_bytes>(secret, keys, hashes);
 }
 

@@ -65,10 +65,13 @@ TEST_CASE("the admin server rejects unknown paths and parameters") {
 }
 
 /// Opens a connection, sends `sent` and leaves the connection idle.
-int idle_client(const io::Endpoint& to, const std::string& sent) {
+int idle_client(const io::Endpoint& to, const std::string& sent, in_addr_t from = INADDR_LOOPBACK) {
   const int client = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in at{};
   at.sin_family = AF_INET;
+  at.sin_addr.s_addr = htonl(from);
+  REQUIRE(::bind(client, reinterpret_cast<const sockaddr*>(&at), sizeof at) == 0);
+
   at.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   at.sin_port = htons(to.port);
   REQUIRE(::connect(client, reinterpret_cast<const sockaddr*>(&at), sizeof at) == 0);
@@ -196,6 +199,16 @@ TEST_CASE("a listen queue full of stalled clients does not lock out an operator"
   std::vector<Descriptor> idle;
   for (int i = 0; i < 640; ++i) idle.emplace_back(idle_client(server->endpoint(), i % 4 == 0 ? "GET /sta" : ""));
   CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
+}
+
+TEST_CASE("a flood from one address does not evict a slow operator at another, even if their input is equal") {
+  const auto server = echo_server({}, {.connection = 1h, .crowded = 0ms});
+  const Descriptor client(idle_client(server->endpoint(), "GET /sta", INADDR_LOOPBACK + 1));
+  std::vector<Descriptor> strangers;
+  for (int i = 0; i != 200; ++i) strangers.emplace_back(idle_client(server->endpoint(), "GET /sta"));
+
+  REQUIRE(becomes_readable(strangers[100], patience_ms));
+  CHECK_FALSE(becomes_readable(client, 0));
 }
 
 TEST_CASE("strangers without TLS do not evict an operator during its TLS handshake") {

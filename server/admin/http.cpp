@@ -56,11 +56,15 @@ unsigned http_connection_limit() {
       std::clamp<std::uint64_t>(std::min(host.open_files, host.threads) / 16, 4, max_http_connections));
 }
 
-/// Returns the address of a socket's peer, or an empty string if the peer is on this host.
-std::string remote_host_of(int socket) {
+struct RemoteHost {
+  std::string address;
+  bool is_local = false;
+};
+
+RemoteHost remote_host_of(int socket) {
   const auto [local, remote] = io::endpoints_of(socket);
-  if (remote.port == 0) return "unknown";  // The connection was reset. Its request must not count as local.
-  return is_loopback(remote) || remote.host == local.host ? "" : address_group(remote.host);
+  if (remote.port == 0) return {"unknown"};  // The connection was reset. Its request must not count as local.
+  return {remote.host, is_loopback(remote) || remote.host == local.host};
 }
 
 /// Until the server sends data, tcpi_last_data_sent counts from the TCP handshake.
@@ -337,7 +341,7 @@ class HttpServer::Connection {
     const Stage stage = stage_.load(std::memory_order_relaxed);
     const bool is_identified = stage == Stage::handling || stage == Stage::responding_to_operator;
     const std::uint64_t uses = std::uint64_t{1} << std::to_underlying(progress(stage));  // A use_group() for each.
-    return {{.id = serial_, .source = std::hash<std::string>{}(remote_host_), .uses = uses},
+    return {{.id = serial_, .source = source_, .uses = uses},
             is_identified ? ConnectionKind::identified : ConnectionKind::stranger};
   }
 
@@ -438,9 +442,9 @@ class HttpServer::Connection {
   }
 
   HttpResponse answer(HttpRequest request) const try {
-    request.is_local = remote_host_.empty();
+    request.is_local = remote_host_.is_local;
     request.is_encrypted = is_encrypted_;
-    request.address = io::endpoints_of(descriptor()).remote.host;
+    request.address = remote_host_.address;
     request.binding = channel_binding(socket_, ConnectionEnd::server);
     return server_.handler_(request);
   } catch (...) {
@@ -450,7 +454,8 @@ class HttpServer::Connection {
   HttpServer& server_;
   client::ClientSocket socket_;
   const std::uint64_t serial_;
-  const std::string remote_host_;
+  const RemoteHost remote_host_;
+  const std::uint64_t source_ = std::hash<std::string>{}(address_group(remote_host_.address));
   const SteadyClock::time_point opened_ = SteadyClock::now() - time_in_listen_queue(descriptor());
   const client::Deadline deadline_ = SteadyClock::now() + server_.timeouts_.connection;
   client::Deadline evicted_until_ = client::Deadline::max();

@@ -101,6 +101,7 @@ runtime_cold_sources = files(
   'storage/kept_objects.cpp',
   'storage/snapshot_agent.cpp',
   'storage/snapshot_schedule.cpp',
+  'storage/snapshot_scrubber.cpp',
   'storage/stored_history.cpp',
   'upgrade/memory_snapshot.cpp',
   'upgrade/migration_guard.cpp',

@@ -33,6 +33,7 @@ enum class FileId : std::int32_t { none = -1 };
 enum class OpenMode {
   read,           ///< Opens an existing file for buffered reads.
   write_direct,   ///< Opens an existing file for O_DIRECT I/O. Offsets, lengths and buffers must be 4096-aligned.
+  read_direct,    ///< Like write_direct, but needs and gives no write access.
   create_direct,  ///< Like write_direct, but creates the file. Fails if it exists.
   create,         ///< Creates a file for buffered I/O. Fails if it exists.
   append,         ///< Buffered appends. Creates the file if it is missing.

@@ -41,6 +41,8 @@ int flags_of(OpenMode mode) {
   switch (mode) {
     case OpenMode::read:
       return O_RDONLY | O_CLOEXEC;
+    case OpenMode::read_direct:
+      return O_RDONLY | O_DIRECT | O_CLOEXEC;
     case OpenMode::write_direct:
       return O_RDWR | O_DIRECT | O_CLOEXEC;
     case OpenMode::create_direct:
@@ -89,9 +91,9 @@ Result<FileId> PosixFiles::open(const std::string& path, OpenMode mode) {
   }
   if (fd < 0 && errno == EINVAL && (flags & O_DIRECT) != 0) {
     // tmpfs before Linux 6.5 and some FUSE file systems create the file and then reject O_DIRECT. Buffered I/O is a
-    // safe fallback, because durability relies on fdatasync.
+    // safe fallback, because durability relies on fdatasync. The writer of a directory reports that for its readers.
     fd = attempt((flags & ~(O_DIRECT | O_EXCL)) | (makes ? O_NOFOLLOW : 0));
-    if (fd >= 0)
+    if (fd >= 0 && mode != OpenMode::read_direct)
       log(LogLevel::warning, "disk", "{}: the file system does not support O_DIRECT; writing through the page cache",
           path);
   }

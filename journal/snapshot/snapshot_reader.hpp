@@ -45,7 +45,7 @@ struct SnapshotSummary {
 
 class SnapshotReader {
  public:
-  /// Opens a snapshot. `mode` is `read`, or `write_direct` to bypass the page cache.
+  /// Opens a snapshot. `mode` is `read`, or `read_direct` to bypass the page cache.
   [[nodiscard]] static Result<SnapshotReader> open(Disk& disk, const std::string& path, OpenMode mode = OpenMode::read);
   /// Creates a reader for a snapshot that is held in memory instead of a file. `images` holds the saved actor memory.
   /// digest() is then zero, and a SnapshotVerifier cannot check the snapshot.

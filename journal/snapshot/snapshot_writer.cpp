@@ -171,7 +171,7 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
 
 Result<bool> SnapshotWriter::verify() {
   if (!verifier_) {
-    verifier_.emplace(LOCKSTEP_TRY(SnapshotReader::open(*disk_, temporary_path(), OpenMode::write_direct)));
+    verifier_.emplace(LOCKSTEP_TRY(SnapshotReader::open(*disk_, temporary_path(), OpenMode::read_direct)));
   }
   return verifier_->step();
 }

@@ -102,7 +102,8 @@ Result<FileId> MemoryDisk::open(const std::string& path, OpenMode mode) {
     change_name({path, std::make_shared<MemoryFile>(), ""});
     found = names_.find(path);
   }
-  const bool direct = mode == OpenMode::create_direct || mode == OpenMode::write_direct;
+  const bool direct =
+      mode == OpenMode::create_direct || mode == OpenMode::write_direct || mode == OpenMode::read_direct;
   return add_handle({found->second, path, direct, mode == OpenMode::append});
 }
 

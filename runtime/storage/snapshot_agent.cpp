@@ -33,11 +33,13 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
       work_{.batch = options_.saved ? options_.saved->checkpoint.batch : newest_index_,
             .executed_ns = options_.replayed_ns},
       schedule_(options_.triggers, work_.batch, options_.start_bytes),
+      scrubber_(disk, options_.directory),
       ended_(execution.executors()) {
   LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "genesis record must fit the snapshot header");
   metrics_.last_index.set(work_.batch);
   reply_.last_index = newest_index_;
   control_.verified_index.store(newest_index_, std::memory_order_relaxed);
+  scrubber_.watch(newest_index_, options_.start_bytes);
   note_unsaved(newest_index_);
   measure_space(INT64_MIN);
 }
@@ -66,6 +68,12 @@ int SnapshotAgent::do_work(const Now& now) {
     abandon(done.error().message);
     done = 1;
   }
+
+  if (stage_ == Stage::idle && !control_.is_forbidden.load(std::memory_order_relaxed))
+    scrubber_.poll(now.steady_ns);
+  else
+    scrubber_.interrupt();
+
   deadline_ns_ = now.steady_ns + (stage_ != Stage::idle ? busy_ns : is_sampling ? sampling_ns : idle_ns);
   if (is_resting(now.steady_ns)) deadline_ns_ = rest_until_ns_;
   return *done;
@@ -155,6 +163,7 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
   if (newest_index_ < control_.needed.load(std::memory_order_relaxed)) return true;
+  if (scrubber_.unusable_index() != 0) return true;
   if (!options_.triggers.is_automatic()) return false;
   if (control_.journal_stalled.load(std::memory_order_relaxed)) return true;
   const std::uint64_t affordable_bytes = std::max(spare_bytes() / 2, options_.segment_bytes / 4);
@@ -331,6 +340,7 @@ void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
                    .previous_index = newest_index_ == index_ ? 0 : newest_index_};
   control_.root = snapshot.checkpoint.root;
   control_.file_bytes = snapshot.file_bytes;
+  scrubber_.set_aside_if_corrupt(index_);
   plan_pruning(now);
   // On a full disk, the journal removes all that precedes the previous snapshot.
   std::uint64_t readable_index = control_.mark.previous_index;
@@ -385,6 +395,7 @@ int SnapshotAgent::store(std::int64_t now_ns) {
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);
+  scrubber_.watch(index_, control_.file_bytes);
   if (options_.saved) {
     options_.saved.reset();
     finish(reply().failure);

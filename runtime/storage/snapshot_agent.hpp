@@ -11,13 +11,14 @@
 ///
 /// A snapshot that the previous process saved goes from `idle` directly to `storing`.
 ///
-/// A disk error abandons the snapshot but does not stop the node. The snapshot is retried later.
+/// A disk error abandons the snapshot but does not stop the node. The snapshot is retried later. While the agent is
+/// idle, a SnapshotScrubber verifies the newest snapshot. The agent replaces one that fails.
 ///
 /// The agent reserves disk space for the next snapshot. As the disk fills, it takes snapshots more often and retains
 /// less journal. As a last resort, it keeps only the new snapshot and the journal after it.
 ///
 /// Each poll reads or writes only about 1 MiB, so the agent can share a thread with others. Requesting a snapshot,
-/// reply() and metrics() are thread-safe.
+/// reply(), metrics() and unusable_index() are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -34,6 +35,7 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_schedule.hpp"
+#include "runtime/storage/snapshot_scrubber.hpp"
 #include "runtime/storage/stored_history.hpp"
 
 namespace lockstep {
@@ -99,6 +101,8 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] Reply reply() const;
 
   [[nodiscard]] const SnapshotMetrics& metrics() const { return metrics_; }
+  /// Returns the batch of the newest snapshot if its file has turned out corrupt or unreadable, or else 0.
+  [[nodiscard]] std::uint64_t unusable_index() const { return scrubber_.unusable_index(); }
 
  private:
   enum class Stage : std::uint8_t { idle, requested, taking, waiting, verifying, storing, draining };
@@ -147,6 +151,7 @@ class SnapshotAgent final : public Agent {
   std::uint64_t newest_index_;
   JournalWork work_;
   SnapshotSchedule schedule_;
+  SnapshotScrubber scrubber_;
   std::int64_t sampled_at_ns_ = 0;
 
   // State of the current snapshot.

@@ -231,4 +231,52 @@ TEST_CASE("a disk error abandons the snapshot without affecting execution") {
   }
 }
 
+TEST_CASE("the agent finds a flipped bit in any block of the newest snapshot, and replaces that snapshot") {
+  Workload load(9);
+  for (std::size_t i = 0; i < batches; ++i) load.random_batch();
+  MemoryDisk disk = data_directory();
+  Fixture fixture({}, disk);
+  for (std::size_t i = 0; i < batches / 2; ++i) {
+    if (i == batches / 4) fixture.request_snapshot();
+    fixture.run(load.history().batch(i));
+  }
+  fixture.settle();
+  const auto [index, intact] = *fixture.files().begin();
+  const std::string path = directory + "/" + snapshot_name(index);
+  const auto scrub = [](Fixture& node) {
+    for (int step = 0; step < 8; ++step) {
+      node.advance(SnapshotScrubber::min_rest_ns);
+      node.poll();
+    }
+    return node.agent().unusable_index();
+  };
+  CHECK(scrub(fixture) == 0);
+
+  for (std::size_t offset = 0; offset < intact.size(); offset += disk_block_bytes) {
+    CAPTURE(offset);
+    MemoryDisk copy = data_directory();
+    copy.put(path, intact);
+    Fixture restored({.from = index}, copy);
+    std::vector<std::byte> corrupt = intact;
+    corrupt[offset] ^= std::byte{1};
+    copy.put(path, corrupt);
+    CHECK(scrub(restored) == index);
+  }
+
+  REQUIRE(disk.rename(path, path + ".away"));
+  fixture.advance(SnapshotScrubber::min_rest_ns);
+  fixture.poll();
+  fixture.advance(SnapshotScrubber::min_rest_ns);
+  fixture.poll();
+  REQUIRE(disk.rename(path + ".away", path));
+  CHECK_MESSAGE(scrub(fixture) == 0, "one failure to open the file proves nothing");
+
+  disk.put(path, {intact.begin(), intact.end() - disk_block_bytes});
+  CHECK(scrub(fixture) == index);
+  run(fixture, load.history(), batches / 2, 0);
+  CHECK(scrub(fixture) == 0);
+  CHECK(fixture.files().size() == 2);
+  CHECK(must(list_snapshots(disk, directory)) == std::vector{fixture.files().rbegin()->first});
+}
+
 }  // namespace lockstep::snapshot_test

@@ -80,11 +80,24 @@ void HealthMonitor::watch_full_memory() {
   }
 }
 
+/// Returns the batch of the newest snapshot if its file is gone, or else 0. The watcher's finding may be out of date.
+std::uint64_t HealthMonitor::missing_snapshot() const {
+  const std::uint64_t missing = log_.directory().missing_snapshot();
+  if (missing == 0 || replica_.is_log_only()) return 0;
+
+  const std::uint64_t newest = replica_.execution().snapshots()->verified_index.load(std::memory_order_relaxed);
+  return missing < newest ? 0 : missing;
+}
+
+bool HealthMonitor::has_unusable_snapshot() const {
+  return replica_.snapshots() != nullptr && replica_.snapshots()->unusable_index() != 0;
+}
+
 /// The journal still reaches from the present state, so a new snapshot is all that a restart needs.
 void HealthMonitor::replace_missing_snapshot() {
-  const std::uint64_t missing = log_.directory().missing_snapshot();
-  if (missing == 0 || replica_.is_log_only() || !replica_.execution().snapshots()->require_snapshot(missing + 1))
-    return;
+  const std::uint64_t missing = missing_snapshot();
+  if (missing == 0 || has_unusable_snapshot()) return;  // The agent replaces an unusable one itself.
+  if (!replica_.execution().snapshots()->require_snapshot(missing + 1)) return;
 
   log(LogLevel::warning, "snapshot", "{}: the snapshot of batch {} was deleted; taking a new one", env_.config.data,
       missing);
@@ -278,6 +291,8 @@ void HealthMonitor::add_host_symptoms(Symptoms& symptoms) const {
   const bool has_other_cause = symptoms.has(disk_full) || symptoms.has(corrupt_memory);
   if (replica_.snapshots() != nullptr && !replica_.snapshots()->reply().failure.empty() && !has_other_cause)
     symptoms.add(snapshot_failed, "the last snapshot has failed");
+  else if (has_unusable_snapshot() || missing_snapshot() != 0)
+    symptoms.add(snapshot_failed, "the newest snapshot is missing or corrupt");
   if (replica_.has_copy_failed()) symptoms.add(snapshot_failed, "the node cannot save a copy of its corrupt state");
 }
 

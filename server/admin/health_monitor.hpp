@@ -55,6 +55,8 @@ class HealthMonitor final : public Agent {
   void sample();
   void watch_stall();
   void watch_full_memory();
+  [[nodiscard]] std::uint64_t missing_snapshot() const;
+  [[nodiscard]] bool has_unusable_snapshot() const;
   void replace_missing_snapshot();
   void publish_outage();
   [[nodiscard]] bool is_journal_blocked();

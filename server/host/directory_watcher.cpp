@@ -97,7 +97,7 @@ bool DirectoryWatcher::is_erased(SegmentMarks::Block block) {
   if (block.segment_id == 0) return false;
   if (open_segment_id_ != block.segment_id) {
     // Direct reads leave no pages in the cache, which the journal's writes would have to evict.
-    auto file = OwnedFile::open(disk_, directory_ + "/" + segment_name(block.segment_id), OpenMode::write_direct);
+    auto file = OwnedFile::open(disk_, directory_ + "/" + segment_name(block.segment_id), OpenMode::read_direct);
     if (!file) return false;
     open_segment_ = std::move(*file);
     open_segment_id_ = block.segment_id;

@@ -227,6 +227,35 @@ HardState hard_state_of(SimulatedMembers& members, std::uint32_t member) {
   return must(load_hard_state(members.at(member).disk(), "/node"));
 }
 
+TEST_CASE("idle members replace their corrupt or deleted snapshots, and then survive a kill of all") {
+  bool are_deleted = false;
+  SUBCASE("corrupt") {}
+  SUBCASE("deleted") {
+    are_deleted = true;
+  }
+  SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
+  TestClients test_clients(members, 3, 1);
+  REQUIRE(wait(members, test_clients, [&] { return have_pruned(members); }));
+  require_convergence(members, test_clients);
+
+  std::uint64_t newest_lost = 0;
+  for (std::uint32_t i = 0; i < members.size(); ++i) {
+    MemoryDisk& disk = members.at(i).disk();
+    const std::vector<std::uint64_t> snapshots = must(list_snapshots(disk, "/node"));
+    newest_lost = std::max(newest_lost, snapshots.front());
+    if (are_deleted)
+      for (const std::uint64_t index : snapshots) REQUIRE(disk.remove("/node/" + snapshot_name(index)));
+    else
+      corrupt_snapshots(disk);
+  }
+  const auto has_replaced = [&](std::uint32_t i) { return hard_state_of(members, i).snapshot_index > newest_lost; };
+  REQUIRE(members.wait([&] { return has_replaced(0) && has_replaced(1) && has_replaced(2); }, 30'000'000'000));
+
+  for (std::uint32_t i = 0; i < members.size(); ++i) test_clients.kill(i);
+  for (std::uint32_t i = 0; i < members.size(); ++i) members.start(i);
+  require_convergence(members, test_clients);
+}
+
 /// Three members that retain several segments, and have no budget for old snapshots.
 struct ClusterWithHistory {
   explicit ClusterWithHistory(std::uint64_t every_bytes, std::uint64_t journal_bytes)

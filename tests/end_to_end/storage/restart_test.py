@@ -10,7 +10,7 @@ from signal import SIGSEGV
 import pytest
 
 import poison_node
-from node import Redis, capture, run
+from node import Redis, capture, run, wait_until
 from programs import kv, lockstep
 from support import flip_bit, journal_records, patched_build, run_json, serve, with_resp
 
@@ -70,6 +70,25 @@ def test_a_standalone_node_reads_only_what_it_needs(ending):
         assert node.metrics()["lockstep_journal_corrupt"] == 1 and node.status()["journal_corrupt"]
         status = run(lockstep, "cluster", "status", "--strict", "--admin", node.addresses["admin"], status=5)
         assert "CORRUPT" in status and "verify --files" in status
+
+
+def test_a_running_node_replaces_the_corrupt_snapshots_that_its_pruned_journal_needs():
+    with serve(kv, "data", *with_resp, settings={"snapshots.journal_bytes": 0}) as node:
+        for _ in range(3):
+            write(node, 20, keys=2)
+            take_snapshot(node)
+        assert not Path("data/seg-0000000000000001.jnl").exists()
+        saved = node.metrics()["lockstep_snapshots_total"]
+        for snapshot in Path("data").glob("snap-*.snp"):
+            flip_bit(snapshot, snapshot.stat().st_size // 2)
+
+        node.wait_log("cannot verify the newest snapshot")
+        wait_until("a new snapshot is stored", lambda: node.metrics()["lockstep_snapshots_total"] > saved)
+        run(lockstep, "cluster", "status", "--strict", "--admin", node.addresses["admin"])
+        node.kill()
+
+    with serve(kv, "data", *with_resp) as node:
+        assert Redis(node.port("resp")).ask("GET", "key:1") == value.encode()
 
 
 def test_the_guides_remedy_removes_a_corrupt_old_segment():

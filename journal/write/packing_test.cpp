@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include <cerrno>
+
 #include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/repair.hpp"
@@ -49,6 +51,25 @@ TEST_CASE("a journal of single requests retains less than 500 bytes for each") {
   CHECK(bytes < 900 * 500);
   journal.write(packed_journal, 5);
   CHECK(journal.batches() == 905);
+}
+
+TEST_CASE("a clean stop marks its segment before it shortens the file, so that no watcher takes that for damage") {
+  int truncations = 0;
+  for (std::uint64_t step = 1; step <= 30; ++step) {
+    Journal journal;
+    JournalOptions options = packed_journal;
+    options.segment_bytes = 1 << 20;
+    const auto run = journal.write(options, 20);
+    REQUIRE(run->writer().close());
+
+    journal.disk.fail_at(step, DiskFault::error, EIO);
+    const Result<void> shrunk = run->writer().shrink();
+    if (shrunk || !shrunk.error().message.contains("truncate")) continue;
+
+    ++truncations;
+    CHECK(run->writer().maintenance().marks().last_packed.load() == 1);
+  }
+  CHECK(truncations == 1);
 }
 
 TEST_CASE("a segment of large batches is not packed") {

@@ -655,8 +655,9 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
     LOCKSTEP_TRY(disk_->remove(directory_ + "/" + segment_name(id)));
     LOCKSTEP_TRY(disk_->sync_directory(directory_));
   }
+
+  pack_later(usage_);  // Comes first, because a DirectoryWatcher takes a short segment without that mark for damage.
   LOCKSTEP_TRY(disk_->truncate(segment_.file, offset_));
-  pack_later(usage_);
   for (int i = 0; i < max_packed_segments && packing_.begin(state); ++i) {
     packing_.run(*disk_);
     packing_.finish();

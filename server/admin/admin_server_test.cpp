@@ -203,11 +203,12 @@ TEST_CASE("a listen queue full of stalled clients does not lock out an operator"
 
 TEST_CASE("a flood from one address does not evict a slow operator at another, even if their input is equal") {
   const auto server = echo_server({}, {.connection = 1h, .crowded = 0ms});
-  const Descriptor client(idle_client(server->endpoint(), "GET /sta", INADDR_LOOPBACK + 1));
   std::vector<Descriptor> strangers;
-  for (int i = 0; i != 200; ++i) strangers.emplace_back(idle_client(server->endpoint(), "GET /sta"));
+  for (int i = 0; i != 100; ++i) strangers.emplace_back(idle_client(server->endpoint(), ""));
+  const Descriptor client(idle_client(server->endpoint(), "", INADDR_LOOPBACK + 1));
+  for (int i = 0; i != 200; ++i) strangers.emplace_back(idle_client(server->endpoint(), ""));
 
-  REQUIRE(becomes_readable(strangers[100], patience_ms));
+  REQUIRE(becomes_readable(strangers[200], patience_ms));
   CHECK_FALSE(becomes_readable(client, 0));
 }
 

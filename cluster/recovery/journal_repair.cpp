@@ -253,7 +253,10 @@ void JournalRepair::fall_back(std::string_view why) {
   publish_progress("waiting for a leader");
 }
 
+/// A peer's snapshot replaces the whole journal. It is the last resort, because the member's own may cover the damage.
 void JournalRepair::switch_to_snapshot(std::string_view why) {
+  if (give_up_history(why)) return;
+
   log(LogLevel::warning, "cluster", "{}/{}: {}; replacing the journal with a peer's snapshot", recovered_.directory,
       segment_name(gaps_.front().segment_id), why);
   strategy_ = Strategy::install;
@@ -407,7 +410,7 @@ void JournalRepair::send_request() {
     tried_peers_.clear();
     pruned_peers_ = 0;
     backoff_until_ns_ = now_ns_ + backoff_ns;
-    if (has_asked_in_vain(connected.empty()) && give_up_history()) return;
+    if (has_asked_in_vain(connected.empty()) && give_up_history("no connected member has the missing batches")) return;
     return wait(connected.empty());
   }
 
@@ -431,7 +434,7 @@ bool JournalRepair::has_asked_in_vain(bool is_alone) {
 }
 
 /// Returns true if that has ended this repair.
-bool JournalRepair::give_up_history() {
+bool JournalRepair::give_up_history(std::string_view why) {
   const Result<std::string> pruned = give_up_lost_history(disk_, recovered_.directory, recovered_.hard_state);
   if (!pruned) {
     fail_with(pruned.error());
@@ -439,7 +442,7 @@ bool JournalRepair::give_up_history() {
   }
   if (pruned->empty()) return false;
 
-  log(LogLevel::warning, "cluster", "{}: {}; no connected member has those batches", recovered_.directory, *pruned);
+  log(LogLevel::warning, "cluster", "{}: {}; {}", recovered_.directory, why, *pruned);
   repair_source_.forget();
   wants_reopening_.store(true, std::memory_order_release);
   return true;

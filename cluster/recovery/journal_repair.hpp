@@ -7,8 +7,8 @@
 ///     only segment metadata is lost               rewrite it locally
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
-///     all peers have pruned the batches           replace the journal with a peer's snapshot
-///     no peer has the deleted oldest segments     prune them, if the snapshot covers them
+///     no peer has batches before the snapshot     give up the history through them, give_up_lost_history()
+///     all peers have pruned later batches         replace the journal with a peer's snapshot
 ///     a pruned journal has no usable snapshot     replace the journal with a peer's snapshot
 ///
 /// * Each batch's chain hash covers all earlier batches, so fetched batches can be verified against the known hash at
@@ -113,7 +113,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   void finish();
   void send_request();
   [[nodiscard]] bool has_asked_in_vain(bool is_alone);
-  [[nodiscard]] bool give_up_history();
+  [[nodiscard]] bool give_up_history(std::string_view why);
   void wait(bool is_alone);
   [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();

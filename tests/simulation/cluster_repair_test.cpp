@@ -159,7 +159,14 @@ TEST_CASE("members report a deleted oldest segment, and give up that history if 
   fixture.check_all();
 }
 
-TEST_CASE("members give up an old segment that is corrupt on all of them") {
+TEST_CASE("members give up an old segment that is corrupt on all of them, and keep the rest of their journals") {
+  // A member that starts late finds a leader, which would offer it a snapshot.
+  bool has_late_member = false;
+  SUBCASE("all start at once") {}
+  SUBCASE("one starts late") {
+    has_late_member = true;
+  }
+
   RepairFixture fixture(1);
   SimulatedMembers& members = fixture.members;
   for (std::uint32_t i = 0; i != 3; ++i) {
@@ -170,20 +177,34 @@ TEST_CASE("members give up an old segment that is corrupt on all of them") {
     fixture.test_clients.run_for(300'000'000);  // The member may prune after a snapshot.
   }
 
-  std::uint64_t damaged[3];
+  HardState before[3];
   for (std::uint32_t i = 0; i != 3; ++i) fixture.test_clients.kill(i);
   for (std::uint32_t i = 0; i != 3; ++i) {
     MemoryDisk disk = members.disk_of(i).copy();
-    damaged[i] = must(load_hard_state(disk, "/node")).oldest_segment_id;
-    disk.overwrite("/node/" + segment_name(damaged[i]), 2 * disk_block_bytes,
+    before[i] = must(load_hard_state(disk, "/node"));
+    disk.overwrite("/node/" + segment_name(before[i].oldest_segment_id), 2 * disk_block_bytes,
                    std::vector<std::byte>(16 * disk_block_bytes, std::byte{0x33}));
     members.replace_disk(i, std::move(disk));
   }
 
-  for (std::uint32_t i = 0; i != 3; ++i) members.start(i);
+  const auto has_given_up = [&](std::uint32_t member) {
+    return fixture.oldest_segment_of(member) > before[member].oldest_segment_id && !fixture.is_repairing(member);
+  };
+  members.start(0);
+  members.start(1);
+  if (has_late_member)
+    for (std::uint32_t i = 0; i != 2; ++i)
+      REQUIRE_MESSAGE(fixture.wait([&] { return has_given_up(i); }), members.describe());
+  members.start(2);
   for (std::uint32_t i = 0; i != 3; ++i)
-    REQUIRE_MESSAGE(fixture.wait([&] { return fixture.oldest_segment_of(i) > damaged[i] && !fixture.is_repairing(i); }),
-                    members.describe());
+    REQUIRE_MESSAGE(fixture.wait([&] { return has_given_up(i); }), members.describe());
+
+  for (std::uint32_t i = 0; i != 3; ++i) {
+    CAPTURE(i);
+    const std::vector<std::string> names = must(members.at(i).disk().list("/node"));
+    CHECK(std::ranges::contains(names, segment_name(before[i].oldest_segment_id) + ".bad"));
+    CHECK(fixture.oldest_segment_of(i) <= before[i].newest_segment_id);
+  }
   fixture.work(50);
   fixture.check_all();
 }

@@ -46,7 +46,7 @@ void SnapshotScrubber::poll(std::int64_t now_ns) {
 void SnapshotScrubber::set_aside_if_corrupt(std::uint64_t replacement) {
   if (last_error_ != ErrorCode::corrupt || replacement == index_) return;
 
-  if (const auto renamed = disk_.rename(path(), path() + ".corrupt.bad"); !renamed)
+  if (const auto renamed = disk_.rename(path(), directory_ + "/" + corrupt_snapshot_name); !renamed)
     log(LogLevel::warning, "snapshot", "cannot set a corrupt snapshot aside: {}", renamed.error().message);
 }
 

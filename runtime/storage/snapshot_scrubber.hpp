@@ -20,6 +20,9 @@
 
 namespace lockstep {
 
+/// There is only one such file, so that a disk that keeps corrupting snapshots does not fill with them.
+inline constexpr const char* corrupt_snapshot_name = "corrupt.snp.bad";
+
 class SnapshotScrubber {
  public:
   /// The rest before a pass is one second for each MiB, within these bounds.

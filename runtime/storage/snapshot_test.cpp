@@ -279,4 +279,34 @@ TEST_CASE("the agent finds a flipped bit in any block of the newest snapshot, an
   CHECK(must(list_snapshots(disk, directory)) == std::vector{fixture.files().rbegin()->first});
 }
 
+TEST_CASE("the agent keeps only the latest corrupt snapshot") {
+  Workload load(9);
+  for (std::size_t i = 0; i < batches; ++i) load.random_batch();
+  MemoryDisk disk = data_directory();
+  Fixture fixture({}, disk);
+  std::size_t next = 0;
+  const auto run_a_quarter = [&] {
+    for (std::size_t i = 0; i < batches / 4; ++i) fixture.run(load.history().batch(next++));
+    fixture.settle();
+  };
+  fixture.request_snapshot();
+  run_a_quarter();
+
+  for (int round = 0; round < 3; ++round) {
+    CAPTURE(round);
+    auto [index, corrupt] = std::pair(fixture.files().rbegin()->first, fixture.files().rbegin()->second);
+    corrupt.front() ^= std::byte{1};
+    disk.put(directory + "/" + snapshot_name(index), corrupt);
+    for (int step = 0; step < 8; ++step) {
+      fixture.advance(SnapshotScrubber::min_rest_ns);
+      fixture.poll();
+    }
+    run_a_quarter();
+
+    const auto is_set_aside = [](const std::string& name) { return name.ends_with(".bad"); };
+    CHECK(std::ranges::count_if(must(disk.list(directory)), is_set_aside) == 1);
+    CHECK(std::ranges::equal(disk.bytes(directory + "/" + corrupt_snapshot_name), corrupt));
+  }
+}
+
 }  // namespace lockstep::snapshot_test

@@ -393,6 +393,11 @@ int SnapshotAgent::store(std::int64_t now_ns) {
   if (removed && execution_.application().has_hosted_objects())
     removed = remove_kept_objects(disk_, options_.directory, 0, index_);
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
+
+  // A full disk can keep the journal from reaching the needed batch. Each further snapshot would be this one again.
+  const bool is_stuck = index_ == newest_index_ && index_ < control_.needed.load(std::memory_order_relaxed);
+  if (is_stuck) not_before_ns_ = now_ns + options_.retry_ns;
+
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);
   scrubber_.watch(index_, control_.file_bytes);

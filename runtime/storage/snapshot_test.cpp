@@ -102,6 +102,36 @@ TEST_CASE("a node takes exactly one snapshot when a peer needs one and none exis
   CHECK(fixture.agent().reply().done == 0);
 }
 
+TEST_CASE("the agent pauses between snapshots while a full disk keeps the journal from the needed batch") {
+  Workload load(7);
+  for (std::size_t i = 0; i < 10; ++i) load.random_batch();
+  MemoryDisk disk = data_directory();
+  constexpr std::int64_t retry_ns = 10'000'000'000;
+  Fixture fixture({.retry_ns = retry_ns}, disk);
+  run(fixture, load.history(), 0, 0);
+  fixture.control().needed.store(load.history().size() + 1);
+  const auto taken = [&] { return fixture.agent().metrics().taken_total.value(); };
+  const auto force_snapshot = [&] {
+    const std::uint64_t before = taken();
+    while (taken() == before) {
+      if (fixture.control().wanted.exchange(false)) fixture.control().forced.fetch_add(1);
+      fixture.advance(1'000'000);
+      fixture.poll();
+    }
+  };
+  const auto begins_another = [&] {
+    fixture.advance(retry_ns / 2);
+    fixture.poll();
+    return fixture.control().wanted.load();
+  };
+
+  force_snapshot();
+  force_snapshot();
+  CHECK_FALSE(begins_another());
+  fixture.advance(retry_ns);
+  CHECK(begins_another());
+}
+
 TEST_CASE("batches wait for a snapshot that exceeds its memory quota, and the snapshot finishes") {
   for (const std::uint32_t executors : {1U, 3U}) {
     CAPTURE(executors);

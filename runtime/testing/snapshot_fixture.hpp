@@ -28,6 +28,7 @@ class SnapshotFixture {
     const Application* application = &workload();
     Genesis genesis = workload_genesis();
     std::vector<Skip> skips = {};
+    std::int64_t retry_ns = 1000;
   };
 
   explicit SnapshotFixture(const Layout& layout, MemoryDisk& disk)
@@ -50,7 +51,7 @@ class SnapshotFixture {
                 .genesis = encode(layout_.genesis),
                 .shards = layout_.genesis.shards,
                 .newest_index = layout.from,
-                .retry_ns = 1000}) {
+                .retry_ns = layout.retry_ns}) {
     if (layout.from == 0) return;
     auto reader = must(SnapshotReader::open(disk, directory + "/" + snapshot_name(layout.from)));
     const auto restored = execution_.restore(reader);

@@ -253,11 +253,8 @@ void JournalRepair::fall_back(std::string_view why) {
   publish_progress("waiting for a leader");
 }
 
-/// A peer's snapshot replaces the whole journal. It is the last resort, because the member's own may cover the damage.
 void JournalRepair::switch_to_snapshot(std::string_view why) {
-  if (give_up_history(why)) return;
-
-  log(LogLevel::warning, "cluster", "{}/{}: {}; replacing the journal with a peer's snapshot", recovered_.directory,
+  log(LogLevel::warning, "cluster", "{}/{}: {}; the journal must begin at a snapshot", recovered_.directory,
       segment_name(gaps_.front().segment_id), why);
   strategy_ = Strategy::install;
   tried_peers_.clear();
@@ -326,7 +323,12 @@ bool JournalRepair::note_end() {
   return store(next);
 }
 
+/// Call only once a leader is known. Until then, a peer may need the segments that this member would give up.
 int JournalRepair::fetch_snapshot() {
+  // A peer's snapshot replaces the whole journal. The member's own one keeps the part after the damage.
+  const bool tries_own_snapshot = !std::exchange(has_tried_own_snapshot_, true) && !gaps_.front().lacks_snapshot;
+  if (tries_own_snapshot && give_up_history("the missing batches cannot be restored")) return 1;
+
   if (const auto fetching = fetch_.progress();
       fetching && peers_.is_receiving(fetching->peer, PeerFrameKind::snapshot_piece))
     fetch_.note_progress(now_ns_);
@@ -406,7 +408,12 @@ void JournalRepair::send_request() {
       std::ranges::find_if(connected, [&](consensus::NodeId node) { return !tried_peers_.contains(node); });
   if (next == connected.end()) {
     const bool is_gone = strategy_ == Strategy::fill && pruned_peers_ != 0 && pruned_peers_ == tried_peers_.size();
-    if (is_gone) return switch_to_snapshot("all connected peers have pruned the missing batches");
+    if (is_gone) {
+      constexpr std::string_view why = "all connected peers have pruned the missing batches";
+      if (!give_up_history(why)) switch_to_snapshot(why);
+      return;
+    }
+
     tried_peers_.clear();
     pruned_peers_ = 0;
     backoff_until_ns_ = now_ns_ + backoff_ns;

@@ -7,8 +7,8 @@
 ///     only segment metadata is lost               rewrite it locally
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
-///     no peer has batches before the snapshot     give up the history through them, give_up_lost_history()
-///     all peers have pruned later batches         replace the journal with a peer's snapshot
+///     batches cannot be restored                  give_up_lost_history(), if the own snapshot covers every gap;
+///                                                 otherwise replace the journal with a peer's snapshot
 ///     a pruned journal has no usable snapshot     replace the journal with a peer's snapshot
 ///
 /// * Each batch's chain hash covers all earlier batches, so fetched batches can be verified against the known hash at
@@ -135,6 +135,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   /// True if the journal has lost its end, including the batch of the local snapshot. Batches are then fetched only up
   /// to that batch, because the snapshot's chain hash can verify them. No such hash is known for later batches.
   bool up_to_snapshot_ = false;
+  bool has_tried_own_snapshot_ = false;
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
   std::uint64_t segment_bytes_ = 0;     ///< Size of the segment file under repair; 0 if unknown.
   JournalPosition position_;            ///< Position after the last fetched batch.

@@ -10,6 +10,7 @@
 #include "journal/format/block.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/segments.hpp"
 #include "server/admin/node_status.hpp"
 #include "tests/simulation/cluster_checks.hpp"
@@ -74,6 +75,9 @@ struct RepairFixture {
   /// deletes them from the disk of `member`.
   void lose_pruned_batches(std::uint32_t member) {
     test_clients.kill(member);
+    MemoryDisk stopped = members.disk_of(member).copy();
+    REQUIRE_MESSAGE(load_hard_state(stopped, "/node")->snapshot_index == 0, "the member must need a peer's snapshot");
+
     const auto have_pruned = [&] {
       return oldest_segment_of((member + 1) % 3) > 1 && oldest_segment_of((member + 2) % 3) > 1;
     };
@@ -177,18 +181,20 @@ TEST_CASE("members give up an old segment that is corrupt on all of them, and ke
     fixture.test_clients.run_for(300'000'000);  // The member may prune after a snapshot.
   }
 
-  HardState before[3];
+  std::uint64_t damaged[3];
+  std::string last_segment[3];
   for (std::uint32_t i = 0; i != 3; ++i) fixture.test_clients.kill(i);
   for (std::uint32_t i = 0; i != 3; ++i) {
     MemoryDisk disk = members.disk_of(i).copy();
-    before[i] = must(load_hard_state(disk, "/node"));
-    disk.overwrite("/node/" + segment_name(before[i].oldest_segment_id), 2 * disk_block_bytes,
+    damaged[i] = must(load_hard_state(disk, "/node")).oldest_segment_id;
+    last_segment[i] = used_segments(disk).back();
+    disk.overwrite("/node/" + segment_name(damaged[i]), 2 * disk_block_bytes,
                    std::vector<std::byte>(16 * disk_block_bytes, std::byte{0x33}));
     members.replace_disk(i, std::move(disk));
   }
 
   const auto has_given_up = [&](std::uint32_t member) {
-    return fixture.oldest_segment_of(member) > before[member].oldest_segment_id && !fixture.is_repairing(member);
+    return fixture.oldest_segment_of(member) > damaged[member] && !fixture.is_repairing(member);
   };
   members.start(0);
   members.start(1);
@@ -202,8 +208,8 @@ TEST_CASE("members give up an old segment that is corrupt on all of them, and ke
   for (std::uint32_t i = 0; i != 3; ++i) {
     CAPTURE(i);
     const std::vector<std::string> names = must(members.at(i).disk().list("/node"));
-    CHECK(std::ranges::contains(names, segment_name(before[i].oldest_segment_id) + ".bad"));
-    CHECK(fixture.oldest_segment_of(i) <= before[i].newest_segment_id);
+    CHECK(std::ranges::contains(names, segment_name(damaged[i]) + ".bad"));
+    CHECK(std::ranges::contains(used_segments(members.at(i).disk()), last_segment[i]));
   }
   fixture.work(50);
   fixture.check_all();
@@ -499,7 +505,10 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
     if (!members.wait(same_snapshot, 20'000'000)) continue;
     test_clients.kill(1);
     MemoryDisk disk = members.disk_of(1).copy();
-    disk.overwrite(used_segments(disk).front(), disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
+    const std::uint64_t own_snapshot = must(load_hard_state(disk, "/node")).snapshot_index;
+    const std::string last_segment = used_segments(disk).back();
+    for (const std::uint64_t index : must(list_snapshots(disk, "/node")))
+      disk.overwrite("/node/" + snapshot_name(index), 0, std::vector<std::byte>(512, std::byte{0x33}));
     members.replace_disk(1, std::move(disk));
     members.start(1);
     std::uint64_t reopened = 0;
@@ -509,10 +518,32 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
     }),
                     members.describe());
     CHECK(reopened == 1);
+    CHECK(state_of(1).snapshot_index == own_snapshot);
+    CHECK_FALSE(std::ranges::contains(used_segments(members.at(1).disk()), last_segment));
     require_convergence(members, test_clients);
     return;
   }
   FAIL("no seed gave all members the same snapshot");
+}
+
+TEST_CASE("a member whose pruned journal is corrupt at its start keeps the segments that its snapshot needs") {
+  SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
+  TestClients test_clients(members, 3, 1);
+  const auto state = [&] { return must(load_hard_state(members.at(1).disk(), "/node")); };
+  REQUIRE_MESSAGE(test_clients.run_until([&] { return state().oldest_segment_id > 1; }), members.describe());
+
+  test_clients.kill(1);
+  MemoryDisk disk = members.disk_of(1).copy();
+  const HardState before = must(load_hard_state(disk, "/node"));
+  const std::string damaged = segment_name(before.oldest_segment_id);
+  disk.overwrite("/node/" + damaged, disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
+  members.replace_disk(1, std::move(disk));
+
+  members.start(1);
+  REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients) == 1; }), members.describe());
+  CHECK(state().oldest_segment_id == before.oldest_segment_id + 1);
+  CHECK(std::ranges::contains(must(members.at(1).disk().list("/node")), damaged + ".bad"));
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("a repair over slow links takes about as long as its data needs") {

@@ -146,11 +146,46 @@ Result<std::optional<NodeStatus::Member>> leaders_view(const AdminAddress& at, c
   return found == status.cluster.members.end() ? std::nullopt : std::optional(*found);
 }
 
+ChangeReply absent_learner_reply(const AdminAddress& leader, const NodeStatus& status,
+                                 const NodeStatus::Member& learner) {
+  const std::string message = fmt::format(
+      "node {} stays a learner, because it is not connected; start it at {} with `join = true` in [cluster], and run "
+      "the command again",
+      learner.node, learner.address);
+  return {leader,
+          {{"schema", "lockstep.cluster.change/1"},
+           {"change", 0},
+           {"outcome", "rejected"},
+           {"message", message},
+           {"leader", status.cluster.leader},
+           {"batch", 0}}};
+}
+
+/// Waits until the leader is connected to the learner. Returns a rejection if the timeout expires first. The leader
+/// would await an absent learner for seconds, and reject all other changes meanwhile.
+Result<std::optional<ChangeReply>> await_connection(const ClusterChangeOptions& options) {
+  const auto until = SteadyClock::now() + std::chrono::milliseconds(options.timeout_ms);
+  for (bool is_first = true;; is_first = false) {
+    const AdminAddress leader = LOCKSTEP_TRY(find_leader_admin(options.admins));
+    const auto status = get_status(leader, options.timeout_ms);
+    if (!status || !status->cluster.accepts_requests) return std::nullopt;
+
+    const auto& members = status->cluster.members;
+    const auto learner = std::ranges::find(members, options.node, &NodeStatus::Member::node);
+    if (learner == members.end() || learner->role == "voter" || learner->connected != false) return std::nullopt;
+
+    if (SteadyClock::now() >= until) return absent_learner_reply(leader, *status, *learner);
+    if (is_first) fmt::print(stderr, "waiting until node {} connects from {}\n", options.node, learner->address);
+    std::this_thread::sleep_for(retry_interval);
+  }
+}
+
 /// Repeats the promotion while the learner is connected, because a large state takes any time to arrive. The leader
 /// itself waits for some seconds before it rejects an attempt.
 Result<ChangeReply> promote_when_caught_up(const ClusterChangeOptions& options) {
-  const std::chrono::milliseconds patience(options.timeout_ms);
-  for (auto connected_at = SteadyClock::now();; std::this_thread::sleep_for(std::chrono::seconds(1))) {
+  for (;; std::this_thread::sleep_for(std::chrono::seconds(1))) {
+    if (auto rejection = LOCKSTEP_TRY(await_connection(options))) return std::move(*rejection);
+
     ChangeReply reply = LOCKSTEP_TRY(send_to_leader(change_path("promote", options), options));
     // The leader would reject another attempt as a conflicting change. It ends this one after a timeout of its own.
     auto ended = await_change(reply, std::max(2000, options.timeout_ms), SteadyClock::time_point::max());
@@ -159,22 +194,11 @@ Result<ChangeReply> promote_when_caught_up(const ClusterChangeOptions& options) 
     reply = std::move(*ended);
     if (reply.outcome() == "done" || reply.outcome() == "not_leader") return reply;
 
-    const auto learner = LOCKSTEP_TRY(leaders_view(reply.admin, options));
-    if (!learner) return reply;
-    if (learner->connected == true) {
-      connected_at = SteadyClock::now();
+    const auto member = LOCKSTEP_TRY(leaders_view(reply.admin, options));
+    if (!member || (member->role == "voter" && member->connected != true)) return reply;
+    if (member->connected == true)
       fmt::print(stderr, "waiting for node {}, which has stored batch {}: {}\n", options.node,
-                 with_separators(learner->durable_batch.value_or(0)), reply.message());
-    } else if (SteadyClock::now() - connected_at < patience) {
-      fmt::print(stderr, "waiting until node {} connects from {}\n", options.node, learner->address);
-    } else {
-      reply.page["message"] = fmt::format(
-          "node {} stays a learner, because it is not connected; start it at {} with `join = true` in [cluster], and "
-          "run "
-          "the command again",
-          options.node, learner->address);
-      return reply;
-    }
+                 with_separators(member->durable_batch.value_or(0)), reply.message());
   }
 }
 

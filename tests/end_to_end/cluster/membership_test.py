@@ -56,6 +56,29 @@ def test_member_is_replaced_under_load(new_cluster):
     cluster.stop_and_verify()
 
 
+def test_add_of_an_absent_member_sends_no_promotion(new_cluster):
+    """A promotion would outlast --timeout-ms, and block other changes."""
+    cluster = new_cluster(bank)
+    cluster.change("add", 4, cluster.network.address(3, peer_port + 4), "--learner")
+
+    report = change(cluster, "add", "4", "--timeout-ms", "2000", status=5)
+
+    assert report["outcome"] == "rejected" and "stays a learner" in report["message"], report
+    assert report["change"] == 0, report
+
+
+def test_add_of_a_stopped_voter_is_rejected(new_cluster):
+    cluster = new_cluster(bank)
+    leader = cluster.leader()
+    stopped = (leader + 1) % 3
+    cluster.stop(stopped)
+    cluster.wait("the voter is disconnected", lambda: cluster.status(leader)["members"][stopped]["connected"] is False)
+
+    report = change(cluster, "add", str(cluster.ids[stopped]), status=5)
+
+    assert report["outcome"] == "rejected" and "is a voter, but is not connected" in report["message"], report
+
+
 def test_add_waits_for_the_member_and_promotes_it(new_cluster):
     cluster = new_cluster(bank)
     address = cluster.network.address(3, peer_port + 4)

@@ -360,6 +360,19 @@ TEST_CASE("`recover` names what blocks a repair") {
     CHECK(faults_with(healthy, both, false).at(0).blockers.at(0).starts_with("node 2 cannot take part"));
 }
 
+TEST_CASE("`recover` says that a snapshot needs a leader, if no member serves") {
+  for (const Condition condition : {Condition::corrupt_journal, Condition::snapshot_failed}) {
+    json page = page_of({.node = 1, .leader = 0});
+    page.update(conditions({condition}));
+    const ClusterReport report = make_cluster_report({must(read_cluster_row("127.0.0.1:9001", page.dump()))}, {});
+
+    const std::vector<Fault> faults = diagnose(report, {});
+    const auto fault = std::ranges::find(faults, lockstep::row_of(condition).name, &Fault::kind);
+    REQUIRE(fault != faults.end());
+    CHECK(fault->blockers.at(0) == "the remedy needs a leader, and no member serves");
+  }
+}
+
 TEST_CASE("members whose files are gone do not count toward the quorum, and none of them is the survivor") {
   const json gone = conditions({Condition::files_gone});
   json leaderless = page_of({.node = 3, .leader = 0});

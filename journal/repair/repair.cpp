@@ -239,8 +239,11 @@ Result<std::size_t> GapFiller::run() {
 }
 
 std::string range_text(const Gap& gap) {
-  return gap.chain ? fmt::format("batches {} to {}", gap.before.index + 1, gap.last_index)
-                   : fmt::format("batches {} to {} (and possibly more)", gap.before.index + 1, gap.last_index);
+  // Only a valid block would tell at which batch a pruned journal begins.
+  const bool is_first_known = gap.before.index != 0 || gap.segment_id == 1;
+  const std::string range = is_first_known ? fmt::format("batches {} to {}", gap.before.index + 1, gap.last_index)
+                                           : fmt::format("the oldest retained batches up to {}", gap.last_index);
+  return gap.chain ? range : range + " (and possibly more)";
 }
 
 /// Returns a one-line description of a completed repair.
@@ -401,8 +404,7 @@ Result<std::string> give_up_lost_history(Disk& disk, const std::string& director
   LOCKSTEP_TRY(state.store(next));
   return fmt::format(
       "a segment before {} is missing or corrupt, so the history up to batch {} is lost; the snapshot of batch {} has "
-      "its "
-      "state",
+      "its state",
       segment_name(*oldest), last_lost, snapshot_index);
 }
 

@@ -8,6 +8,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
+#include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/example_snapshot.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -101,6 +102,17 @@ TEST_CASE("inspection reports a pruned journal as corrupt while its only snapsho
   check_named();
   from.disk.put(path, whole);
   CHECK(inspect().valid());
+}
+
+TEST_CASE("a gap at the start of a pruned journal does not name the pruned batches") {
+  Source from(20);
+  REQUIRE(restore_directory(from.disk, from.request(true)));
+  const std::string oldest = target + "/" + segment_name(must(load_hard_state(from.disk, target)).oldest_segment_id);
+  from.disk.flip_bit(oldest, 8 * (sizeof(SegmentHeader) + offsetof(BlockHeader, index)));
+
+  const std::string text = describe(must(find_gaps(from.disk, target)).at(0));
+
+  CHECK_MESSAGE(text.contains("the oldest retained batches up to "), text);
 }
 
 TEST_CASE("a directory restored with a journal resumes at the end of that journal") {

@@ -102,7 +102,7 @@ class BackupSource {
   /// Reads segments with O_DIRECT, because cached pages would slow down the journal's direct writes.
   struct UncachedDisk : PosixDisk {
     Result<FileId> open(const std::string& path, OpenMode mode) override {
-      return PosixDisk::open(path, path.ends_with(".jnl") ? OpenMode::write_direct : mode);
+      return PosixDisk::open(path, path.ends_with(".jnl") ? OpenMode::read_direct : mode);
     }
   };
   /// A reader that the next request can continue, so that it need not seek.

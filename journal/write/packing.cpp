@@ -119,7 +119,7 @@ Result<void> write_packed_copy(Disk& disk, FileId source, std::uint64_t used_byt
 /// valid blocks from the segment header to the final (SEAL) block.
 Result<void> verify_packed_copy(Disk& disk, const std::string& path) {
   BlockStream copy(disk);
-  LOCKSTEP_TRY(copy.open(path, OpenMode::write_direct));
+  LOCKSTEP_TRY(copy.open(path, OpenMode::read_direct));
   while (!copy.header_defect()) {
     const BlockExamination block = copy.examine();
     if (block.verdict != BlockVerdict::valid) break;

@@ -127,7 +127,6 @@ RecordLogCounters RecordLog::counters() const {
   RecordLogCounters sum;
   for (const auto& producer : producers_) {
     sum.appended_records += producer->appended_records_.value();
-    sum.appended_bytes += producer->appended_bytes_.value();
     sum.dropped_records += producer->dropped_records_.value();
     sum.stalls += producer->stalls_.value();
     sum.longest_stall_ns = std::max(sum.longest_stall_ns, producer->longest_stall_ns_.value());

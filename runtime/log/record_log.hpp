@@ -60,7 +60,6 @@ struct RecordLogOptions {
 /// Sums over all producers, since open().
 struct RecordLogCounters {
   std::uint64_t appended_records = 0;
-  std::uint64_t appended_bytes = 0;
   std::uint64_t dropped_records = 0;  ///< Records lost because the ring was full or they were too long.
   std::uint64_t stalls = 0;           ///< Appends that blocked on a full ring.
   std::uint64_t longest_stall_ns = 0;
@@ -178,7 +177,6 @@ class alignas(cache_line_bytes) RecordLog::Producer {
     std::memcpy(frame.data(), record.data(), record.size());
     ring_.publish();
     appended_records_.add();
-    appended_bytes_.add(record.size());
   }
   [[nodiscard]] Append append_to_full_ring(std::span<const std::byte> record);
   [[nodiscard]] std::span<std::byte> wait_for_capacity(std::size_t bytes);
@@ -186,7 +184,6 @@ class alignas(cache_line_bytes) RecordLog::Producer {
   RecordLog& log_;
   bool drops_;
   Counter appended_records_;
-  Counter appended_bytes_;
   Counter dropped_records_;
   Counter stalls_;
   Counter longest_stall_ns_;

@@ -36,7 +36,10 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       log_(std::move(left)),
       repair_source_(disk, recovered_.directory, peers.max_body()),
       fetch_(disk, recovered_.directory, state().cluster_id,
-             [](const auto& work, const auto& done) { work(), done(); }),
+             [](const auto& work, const auto& done) {
+               work();
+               done();
+             }),
       gaps_(recovered_.gaps.begin(), recovered_.gaps.end()),
       first_gap_(gaps_.front()) {
   peers_.set_local_state({.is_empty = false, .has_leader_contact = false, .leads = false});

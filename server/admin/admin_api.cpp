@@ -286,8 +286,7 @@ std::string alert_of(const StuckHandler& stuck, const NodeStatus::StuckCall& sta
   if (stuck.trap == TrapKind::in_doubt)
     return fmt::format(
         "{} is in doubt: find out whether the other group has committed its {}, and run `lockstep recover resolve` "
-        "with "
-        "--abandon if it has, or else with --fail",
+        "with --abandon if it has, or else with --fail",
         name, status.request);
   return fmt::format(
       "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep recover resolve --help`",
@@ -529,7 +528,7 @@ std::string status_page(const NodeView& node, bool has_details) {
       .failed = symptoms.has(Condition::failed),
       .disk_full = node.log.lacks_space(),
       .memory_full = node.replica.memory().is_full(),
-      .journal_corrupt = node.log.replicator().is_journal_corrupt() || node.log.directory().lacks_old_segment(),
+      .journal_corrupt = node.log.is_journal_damaged(),
       .clock = {clock.alarm, clock.is_measured ? std::optional(clock.ahead_ns / 1'000'000) : std::nullopt},
       .cluster = cluster_status(node),
       .upgrade = upgrade_status(node.upgrades, node.replica)};

@@ -497,8 +497,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.replica.halted_before() ? 1.0 : 0.0);
   gauge("lockstep_skipped_crashes", "Skips of handlers that crash this build of the program, in the last day.",
         node.replica.recent_skips().size());
-  gauge("lockstep_journal_corrupt", "1 if a journal segment is corrupt or unreadable.",
-        node.log.replicator().is_journal_corrupt() || node.log.directory().lacks_old_segment() ? 1.0 : 0.0);
+  gauge("lockstep_journal_corrupt", "1 if a journal segment is corrupt, unreadable or deleted.",
+        node.log.is_journal_damaged() ? 1.0 : 0.0);
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
 

@@ -43,6 +43,9 @@ class CommitLog {
   [[nodiscard]] DirectoryWatcher& directory() { return *directory_; }
   [[nodiscard]] bool has_registered_buffers() const { return has_registered_buffers_; }
   [[nodiscard]] bool lacks_space() const { return replicator().lacks_space(); }
+  [[nodiscard]] bool is_journal_damaged() const {
+    return replicator().is_journal_corrupt() || directory_->lacks_old_segment();
+  }
   [[nodiscard]] bool failed() const { return replicator().failed(); }
   /// Valid only after failed() has returned true.
   [[nodiscard]] const Error& failure() const { return replicator().failure(); }

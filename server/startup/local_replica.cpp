@@ -822,7 +822,7 @@ Result<std::uint64_t> LocalReplica::save_later_batches(Disk& disk, const std::st
   const BatchPool& pool = execution_->pool();
   const std::uint64_t own_schema_id = xxh3_64(snapshot.manifest());
 
-  JournalBuilder journal(disk, directory, identity_, {start.index, start.seq, start.time_ns, start.chain});
+  JournalBuilder journal(disk, directory, identity_, position_of(start));
   for (std::uint64_t index = start.index + 1; index <= pool.sealed(); ++index) {
     const BatchView batch = pool.view(index);
     const bool is_of_this_release = is_quiet(batch) || batch.header->schema_id == own_schema_id;

@@ -3,13 +3,13 @@
 
 #include <doctest/doctest.h>
 
-#include <cstdlib>
 #include <cstring>
 #include <random>
 #include <string>
 #include <vector>
 
 #include "actors/src/state/state_copier.hpp"
+#include "base/testing/seeds.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
 #include "lockstep/detail/stored_containers.hpp"
@@ -217,13 +217,12 @@ TEST_CASE("an empty Stream with offsets is a defect") {
 
 // The check is sufficient if an image that passes it still passes after handlers have changed it.
 TEST_CASE("a forged image is rejected, or the containers keep it free of defects") {
-  const char* const wanted = std::getenv("LOCKSTEP_SEEDS");
   const Image valid = run(run({}, 1, 300, 95), 2, 30, 30);
   std::vector<std::size_t> used_words;
   for (std::size_t at = 0; at < valid.size(); at += 4)
     if (valid[at] != std::byte{0} || at < sizeof(ArenaHeader) + sizeof(Root)) used_words.push_back(at);
   std::uint64_t rejected = 0;
-  const std::uint64_t seeds = wanted != nullptr ? std::strtoull(wanted, nullptr, 10) : 1500;
+  const std::uint64_t seeds = lockstep::testing::from_environment("LOCKSTEP_SEEDS", 1500);
   for (std::uint64_t seed = 1; seed <= seeds; ++seed) {
     std::mt19937_64 random(seed);
     const auto any_word = [&] {

@@ -68,7 +68,7 @@ class RepairResponder {
   /// Makes that verification cover all durable batches, and takes a snapshot. Call when another reader has met
   /// corruption. Thread-safe.
   void request_verification() { is_verification_wanted_.store(true, std::memory_order_relaxed); }
-  /// Returns true if an old segment has failed its last verification, or the node is reopening for a repair.
+  /// Returns true if a segment has failed its last verification, or the node is reopening for a repair.
   /// Thread-safe.
   [[nodiscard]] bool is_journal_corrupt() const { return is_journal_corrupt_.load(std::memory_order_relaxed); }
   /// If a journal read has reported corruption, rescans the journal. If the scan confirms the corruption, restarts the

@@ -251,7 +251,7 @@ groups:
           or on (job, instance) lockstep_condition{name="corrupt_journal"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "An old journal segment of {{ $labels.instance }} is corrupt"
+          summary: "A journal segment of {{ $labels.instance }} is corrupt or missing"
           runbook_url: docs/guides/operations.md#data-and-backups
       - alert: LockstepCallsStuck
         expr: >-

@@ -5,7 +5,7 @@
 /// so it would go on acknowledging batches that no restart can find.
 ///
 /// A verdict is final, so it needs proof. An error other than a missing file proves nothing, and is left to the
-/// journal. Thread-safe. All functions but are_files_gone() may block.
+/// journal. Thread-safe. Only the constructor, poll() and check() may block.
 
 #include <atomic>
 #include <cstdint>

@@ -35,7 +35,7 @@ struct DirectoryDiagnosis {
   std::optional<StartPlan> plan;
 };
 
-/// Returns the command that saves the state of a standalone node in a new directory, from a snapshot that follows all
+/// Returns the command that restores a node's state in a new standalone directory, from a snapshot that follows all
 /// gaps of its journal.
 [[nodiscard]] std::string restore_past_gaps_command(const std::string& snapshot, const std::string& data);
 

@@ -176,7 +176,7 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
                   </Notice>
                 )}
                 {!truncated && pending > 0 && (
-                  <Notice>The journal ends with {plural(pending, "message")} pending.</Notice>
+                  <Notice>The replay ends with {plural(pending, "message")} pending.</Notice>
                 )}
                 {!timers && invocations.some(({ timers_set }) => timers_set) && (
                   <p>

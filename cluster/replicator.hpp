@@ -72,7 +72,6 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   Replicator(Dependencies dependencies, MembershipChanger& changer, consensus::StoredState stored,
              const JournalPosition& committed, const Options& options);
 
-  [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   /// See Sequencer::may_have_work() for the other input.

@@ -56,7 +56,6 @@ class JournalRepair final : public Agent, private PeerHandler {
   /// `left` holds the membership and commit index that could still be read from the corrupt journal.
   JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
 
-  [[nodiscard]] std::string_view name() const override { return "journal repair"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 

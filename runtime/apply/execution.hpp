@@ -60,7 +60,6 @@ class ExecutorAgent final : public Agent {
   ExecutorAgent(Executor& executor, QueryServer& queries, BatchPool& pool, ActorDirectory* directory,
                 QueryRendezvous* rendezvous);
 
-  [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
   void prepare() override;
   [[nodiscard]] bool may_have_work() const override;

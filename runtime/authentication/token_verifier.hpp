@@ -63,7 +63,6 @@ class TokenVerifier final : public Agent {
     return outcomes_[std::to_underlying(outcome)].value();
   }
 
-  [[nodiscard]] std::string_view name() const override { return "tokens"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   [[nodiscard]] bool may_have_work() const override;

@@ -6,7 +6,6 @@
 /// Agrona's Agent (https://github.com/aeron-io/agrona).
 
 #include <cstdint>
-#include <string_view>
 
 namespace lockstep {
 
@@ -22,7 +21,6 @@ struct Now {
 class Agent {
  public:
   virtual ~Agent() = default;
-  [[nodiscard]] virtual std::string_view name() const = 0;
   /// Performs pending work. Returns the number of work items, or 0 if idle.
   virtual int do_work(const Now& now) = 0;
   /// Sends what the executors of the same thread have just produced, so that it need not wait for the next do_work().

@@ -24,7 +24,6 @@ class BatchTimer final : public Agent {
         committed_(sealed_),
         executed_(sealed_) {}
 
-  [[nodiscard]] std::string_view name() const override { return "batch timer"; }
   int do_work(const Now& now) override {
     if (sealed_ != pool_.sealed() || committed_ != pool_.committed().read() || executed_ != committed_) measure(now);
     return 0;

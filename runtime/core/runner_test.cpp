@@ -19,7 +19,6 @@ class Paddle final : public Agent {
  public:
   Paddle(std::atomic<std::uint64_t>& in, std::atomic<std::uint64_t>& out, std::uint64_t last)
       : in_(in), out_(out), last_(last) {}
-  [[nodiscard]] std::string_view name() const override { return "paddle"; }
   int do_work(const Now&) override {
     const std::uint64_t value = in_.load(std::memory_order_acquire);  // Pairs with the other agent's store.
     if (value == seen_ || value > last_) return 0;
@@ -41,7 +40,6 @@ class Paddle final : public Agent {
 class Alarm final : public Agent {
  public:
   explicit Alarm(std::int64_t deadline_ns) : due_ns_(deadline_ns) {}
-  [[nodiscard]] std::string_view name() const override { return "alarm"; }
   int do_work(const Now& now) override {
     if (rang || now.steady_ns < due_ns_) return 0;
     rang = true;
@@ -107,7 +105,6 @@ TEST_CASE("no wakeup is lost between two runners") {
 }
 
 struct Worker final : Agent {
-  [[nodiscard]] std::string_view name() const override { return "worker"; }
   int do_work(const Now&) override {
     if (during_poll) std::exchange(during_poll, {})();
     return has_task.exchange(false, std::memory_order_relaxed) ? reported_items : 0;
@@ -198,7 +195,6 @@ TEST_CASE("an idle runner sleeps until an agent's deadline") {
 class Echo final : public Agent {
  public:
   explicit Echo(io::Network& network) : network_(network) { dialed_ = must(network.connect(must(network.listen({})))); }
-  [[nodiscard]] std::string_view name() const override { return "echo"; }
   int do_work(const Now&) override {
     const auto events = network_.poll();
     for (const io::NetworkEvent& event : events) {
@@ -221,7 +217,6 @@ class Echo final : public Agent {
 /// An executor whose calls each last until the echo has advanced, so they end only if another thread polls the echo.
 struct Blocker final : Agent {
   explicit Blocker(const Echo& other) : echo(other) {}
-  [[nodiscard]] std::string_view name() const override { return "blocker"; }
   int do_work(const Now&) override {
     if (calls.load(std::memory_order_relaxed) == 20 || ++polls % 50 != 0) return 0;
     const int before = echo.echoes.load(std::memory_order_relaxed);

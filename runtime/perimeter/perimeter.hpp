@@ -117,7 +117,6 @@ class Perimeter final : public Agent {
 
   [[nodiscard]] const PerimeterMetrics& metrics() const { return metrics_; }
 
-  [[nodiscard]] std::string_view name() const override { return "perimeter"; }
   int do_work(const Now& now) override;
   void send_output(std::int64_t steady_ns) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }

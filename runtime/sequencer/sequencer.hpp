@@ -172,7 +172,6 @@ class Sequencer final : public Agent {
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] bool has_open_records() const { return record_count_ != 0; }
 
-  [[nodiscard]] std::string_view name() const override { return "sequencer"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   /// Returns true for records that it can use now, for a requested checkpoint, and when the last executor has finished

@@ -37,7 +37,6 @@ class CheckpointAgent final : public Agent {
   CheckpointAgent(CheckpointCollector& collector, HashLog& log, const SharedCursor* durable)
       : collector_(collector), log_(log), durable_(durable) {}
 
-  [[nodiscard]] std::string_view name() const override { return "checkpoints"; }
   int do_work(const Now& now) override;
   [[nodiscard]] bool may_have_work() const override { return false; }  // See Sequencer::may_have_work().
 

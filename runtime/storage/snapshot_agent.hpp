@@ -81,7 +81,6 @@ class SnapshotAgent final : public Agent {
   /// references must outlive the agent.
   SnapshotAgent(Disk& disk, Execution& execution, Options options);
 
-  [[nodiscard]] std::string_view name() const override { return "snapshots"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 

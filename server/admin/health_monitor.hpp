@@ -31,7 +31,6 @@ class HealthMonitor final : public Agent {
                 const std::vector<std::unique_ptr<Perimeter>>& perimeters)
       : env_(env), replica_(replica), log_(commit_log), runners_(runners), perimeters_(perimeters) {}
 
-  [[nodiscard]] std::string_view name() const override { return "health"; }
   /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }

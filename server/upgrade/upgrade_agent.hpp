@@ -76,7 +76,6 @@ class UpgradeAgent final : public Agent {
   /// Returns the state that an upgrade copies. The simulator migrates all of it, to check the result.
   [[nodiscard]] Execution& execution() { return replica_.execution(); }
 
-  [[nodiscard]] std::string_view name() const override { return "upgrade"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   [[nodiscard]] bool may_have_work() const override { return is_coordinating(); }

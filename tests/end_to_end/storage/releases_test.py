@@ -57,6 +57,7 @@ def copy_of_history(work, history, with_snapshots=True):
 
 def isolated(work, history):
     """Returns a copy of the third program, and one of the history. Neither leads to another executable."""
+    Path(work, "alone").unlink(missing_ok=True)  # A child of an earlier command may still be exiting.
     return shutil.copy(third, work + "/alone"), without_executables(history)
 
 

@@ -271,8 +271,13 @@ def run_coverage(run):
     product = "(actors|backup|base|clients|cluster|history|journal|protocols|replay|runtime|server|test_kit|tools)/"
     files = [f"--filter={product}", r"--exclude=.*(_test\.cpp|/testing/)"]
     outputs = ["--print-summary", f"--html-details={report}/index.html", f"--txt={report}/lines.txt"]
-    # Threads can lose each other's increments, and gcov then derives negative counts.
-    require("gcovr", "build/coverage", "--root=.", f"-j{CORES}", *files, *outputs, "--gcov-ignore-parse-errors")
+    # Threads can lose each other's increments, and gcov then derives negative counts. Debian's gcovr also warns of
+    # each branch that gcov 16 reports as never executed.
+    command = ["gcovr", "build/coverage", "--root=.", f"-j{CORES}", *files, *outputs, "--gcov-ignore-parse-errors"]
+    with open(f"{report}/gcovr.log", "w") as warnings:
+        if not succeeds(*command, stderr=warnings):
+            log(f"gcovr has failed; see {warnings.name}")
+            raise StageError
 
 
 def run_instructions(run):

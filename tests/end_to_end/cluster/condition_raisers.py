@@ -9,6 +9,8 @@ import resource
 import shutil
 from pathlib import Path
 
+import pytest
+
 from condition_reports import expect, expect_cleared, names_in
 from condition_site import Sender
 
@@ -206,6 +208,9 @@ def disk_full(site):
 
 @raiser()
 def memory_full(site):
+    if "TEST_COVERAGE" in os.environ:
+        pytest.skip("with line counters, the console's command needs more memory than a full node can spare")
+
     cgroup = Cgroup()
     site.cleanup.callback(cgroup.remove)
     site.launchers[site.subject] = cgroup.launcher

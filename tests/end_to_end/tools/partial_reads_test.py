@@ -3,6 +3,7 @@
 
 import contextlib
 import json
+import os
 import shutil
 import socket
 import struct
@@ -82,6 +83,7 @@ def bytes_read(*command, status=0):
     return int(done.stdout.split()[-1]), done.stdout
 
 
+@pytest.mark.skipif("TEST_COVERAGE" in os.environ, reason="a build with line counters also reads its counts")
 def test_a_question_reads_the_table_of_contents_and_few_actors(history):
     snapshot_bytes = Path(history.cut, history.snapshot).stat().st_size
     for command, status, answer in history.questions():
